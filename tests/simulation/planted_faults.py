@@ -1,4 +1,7 @@
-"""Checks that the simulation finds known faults. They are planted in a copy of the source, so none can be shipped."""
+"""Checks that the simulation finds known faults. They are planted in a copy of the source, so none can be shipped.
+
+Arguments select faults by name.
+"""
 
 import os
 import re
@@ -22,6 +25,8 @@ class Fault(NamedTuple):
     new: str
     # Matches the violation that the fault must cause.
     symptom: str
+    # The simulator's options for each search that must find the fault.
+    searches: tuple[str, ...] = ("",)
 
 
 FAULTS = [
@@ -61,6 +66,22 @@ FAULTS = [
         "if !PLANTED { OLD }",
         "availability:",
     ),
+    Fault(
+        "cut-off-seed",
+        "storage/net/src/remote/mod.rs",
+        "self.demoted.lock().insert(address.to_owned(), Instant::now());",
+        "if !PLANTED { OLD }",
+        "availability:",
+        ("--script seed-is-cut-off",),
+    ),
+    Fault(
+        "no-fence",
+        "storage/meta/src/apply/bodies.rs",
+        "if !self.rounds()?.admits(*round) {",
+        "if !self.rounds()?.admits(*round) && !PLANTED {",
+        "durability:|deletion:",
+        ("--script commit-after-sweep", "--early"),
+    ),
 ]
 
 
@@ -99,20 +120,22 @@ def build() -> Path:
     return COPY / "target/release/simulate"
 
 
-def is_found(simulator: Path, fault: Fault) -> bool:
+def is_found(simulator: Path, fault: Fault, options: list[str]) -> bool:
     environment = {**os.environ, "CAIRN_PLANTED_FAULT": fault.name}
-    search = [str(simulator), "1", "--seeds", str(SEEDS), "--fail-fast"]
+    search = [str(simulator), "1", "--seeds", str(SEEDS), "--fail-fast", *options]
     output = subprocess.run(search, env=environment, stdout=subprocess.PIPE, text=True, check=False).stdout
     for failure in re.finditer(rf"^seed (\d+) FAILED: (?:{fault.symptom}).*", output, re.MULTILINE):
         # A seed that fails without the fault proves nothing.
-        if subprocess.run([simulator, failure[1]], stdout=subprocess.DEVNULL, check=False).returncode == 0:
-            print(f"{fault.name}: {failure[0]}", flush=True)
+        if subprocess.run([simulator, failure[1], *options], stdout=subprocess.DEVNULL, check=False).returncode == 0:
+            print(f"{fault.name}:", *options, failure[0], flush=True)
             return True
     print(f"{fault.name} was not found:\n{output}", flush=True)
     return False
 
 
 if __name__ == "__main__":
+    by_name = {fault.name: fault for fault in FAULTS}
+    chosen = [by_name[name] for name in sys.argv[1:]] or FAULTS
     built = build()
-    missed = [fault.name for fault in FAULTS if not is_found(built, fault)]
+    missed = [fault.name for fault in chosen if not all(is_found(built, fault, it.split()) for it in fault.searches)]
     sys.exit(f"not found within {SEEDS} seeds: {', '.join(missed)}" if missed else 0)

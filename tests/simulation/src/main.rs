@@ -29,7 +29,10 @@ fn main() -> ExitCode {
     // Paths appear in messages, so they are relative.
     std::env::set_current_dir(directory).expect("the directory exists");
     machine::run(seed, arguments.verbose, move || {
-        let plan = plan::Plan::draw(seed, arguments.overrides);
-        scenario::run(if arguments.script.is_some() { plan.for_script() } else { plan }, arguments.script)
+        let mut plan = plan::Plan::draw(seed, arguments.overrides);
+        if let Some(script) = arguments.script {
+            plan = plan.for_script(script.collects_early());
+        }
+        scenario::run(plan, arguments.script)
     })
 }

@@ -9,6 +9,11 @@ use rand::{random, random_range, random_ratio};
 
 use crate::machine::network::Speed;
 
+/// The grace time under early collection. It is so long that only the fence rejects a late commit.
+const LONG_GRACE: Duration = Duration::from_secs(86_400);
+/// Early collection keeps a deleted manifest for at least four rounds of four seconds.
+const EARLY_WAIT: Duration = Duration::from_secs(16);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
     Kill,
@@ -68,6 +73,9 @@ pub struct Overrides {
     /// The garbage collector's grace time, such as 24h
     #[arg(long, value_parser = humantime::parse_duration)]
     grace: Option<Duration>,
+    /// Collect garbage early all the time, as every eighth seed does, with slow transfers, paused gateways and `recover`
+    #[arg(long, conflicts_with = "grace")]
+    early: bool,
 }
 
 #[derive(Debug)]
@@ -86,8 +94,13 @@ pub struct Plan {
     pub has_commands: bool,
     /// Whether the whole cluster is once without power for days.
     pub has_outage: bool,
+    /// Whether garbage is collected early all the time.
+    pub collects_early: bool,
+    /// Whether a group once loses its majority for good.
+    pub loses_majority: bool,
     pub grace: Duration,
-    /// The grace time once all data is deleted. Most seeds shorten it, to leave more time for faults.
+    /// The grace time once all data is deleted, unless it is collected early. Most seeds shorten it, to leave more time
+    /// for faults.
     pub final_grace: Duration,
     pub out_after: Duration,
     pub link: Speed,
@@ -114,6 +127,8 @@ impl Plan {
         let kinds = kinds.chain(random_ratio(1, 3).then_some(Fault::Split)).collect();
         let kinds = if overrides.faults.is_empty() { kinds } else { overrides.faults };
         let grace = overrides.grace.unwrap_or(Duration::from_secs(if random_ratio(1, 50) { 3600 } else { 30 }));
+        let collects_early = overrides.early || (overrides.grace.is_none() && seed % 8 == 7);
+        let loses_majority = collects_early && random();
         Self {
             seed,
             nodes,
@@ -126,9 +141,12 @@ impl Plan {
             has_short_logs: random(),
             has_commands: random_ratio(2, 3),
             has_outage: random_ratio(1, 8),
-            grace,
+            collects_early,
+            loses_majority,
+            grace: if collects_early { LONG_GRACE } else { grace },
             final_grace: if overrides.grace.is_some() || random_ratio(1, 5) { grace } else { Duration::from_secs(3) },
-            out_after: Duration::from_secs(pick(&[15, 30, 600])),
+            // The survivor must remain a voter while it is down.
+            out_after: Duration::from_secs(if loses_majority { 600 } else { pick(&[15, 30, 600]) }),
             link: pick(&[speed(100, 1_000_000), speed(1_000, 100_000), speed(15_000, 10_000)]),
             disk: pick(&[speed(100, 1_000_000), speed(6_000, 150_000)]),
             think_time: Duration::from_millis(pick(&[400, 1_000])),
@@ -138,7 +156,7 @@ impl Plan {
     }
 
     /// Returns the fixed plan that scripts rely on.
-    pub fn for_script(self) -> Self {
+    pub fn for_script(self, collects_early: bool) -> Self {
         Self {
             nodes: 4,
             disks_per_node: 1,
@@ -148,7 +166,9 @@ impl Plan {
             has_server: false,
             has_outage: false,
             has_short_logs: true,
-            grace: Duration::from_secs(30),
+            collects_early,
+            loses_majority: false,
+            grace: if collects_early { LONG_GRACE } else { Duration::from_secs(30) },
             final_grace: Duration::from_secs(3),
             out_after: Duration::from_secs(600),
             link: speed(1_000, 100_000),
@@ -162,10 +182,16 @@ impl Plan {
 
     /// Returns for how long the chunks of a deleted object must stay.
     pub fn least_grace(&self) -> Duration {
-        // A clock that jumps ahead shortens the grace time, and so does a full disk.
+        // A clock that jumps ahead shortens the grace time, and a full disk starts early collection.
         let grace = Grace(Grace::FLOOR.0.min(self.grace.as_millis() as u64));
         let least = Duration::from_millis(grace.manifests_ms() + grace.chunks_ms());
-        if self.faults.contains(&Fault::ClockStep) { Duration::ZERO } else { least }
+        if self.collects_early || self.faults.contains(&Fault::ClockStep) {
+            Duration::ZERO
+        } else if self.faults.contains(&Fault::FullDisk) {
+            least.min(EARLY_WAIT)
+        } else {
+            least
+        }
     }
 
     /// Returns the shortest chunk length that the cluster's widest scheme encodes.

@@ -19,7 +19,7 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 const PATH_LEN: usize = 64;
 
 /// The counters of rare paths, which `--coverage` requires.
-const RARE_PATHS: [&str; 19] = [
+const RARE_PATHS: [&str; 28] = [
     "cairn_raft_snapshots_installed_total",
     "cairn_raft_lease_waits_total",
     "cairn_read_cache_hits_total",
@@ -31,6 +31,15 @@ const RARE_PATHS: [&str; 19] = [
     "cairn_chunks_moved_total",
     "cairn_chunks_converted_total",
     "cairn_chunks_dropped_total",
+    "cairn_gc_early_sweeps_total",
+    "cairn_gc_holds_total",
+    "cairn_gc_retouches_total",
+    "copies",
+    "uploads of deleted contents",
+    "slow uploads",
+    "slow downloads of removed objects",
+    "uploads resumed after their chunk was swept",
+    "lost majorities recovered",
     "unsynced records in a power cut",
     "cairn_full_scans_total",
     "cairn_scrub_corrupt_total",

@@ -55,8 +55,38 @@ fn a_leader_that_is_cut_off_with_a_gateway_serves_no_stale_read() {
 }
 
 #[test]
+fn a_gateway_leaves_a_seed_that_is_cut_off_from_the_other_nodes() {
+    simulate("1 --script seed-is-cut-off");
+}
+
+#[test]
 fn a_voter_that_missed_the_log_catches_up_from_a_snapshot() {
     simulate("1 --script voter-needs-snapshot");
+}
+
+#[test]
+fn a_commit_that_was_paused_until_its_chunk_was_swept_is_rejected() {
+    simulate("1 --script commit-after-sweep");
+}
+
+#[test]
+fn slow_transfers_keep_their_chunks_during_early_collection() {
+    simulate("1 --script slow-transfers");
+}
+
+#[test]
+fn in_full_uploads_of_deleted_contents_keep_their_chunks_during_early_collection() {
+    simulate("1 --script duplicate-uploads");
+}
+
+#[test]
+fn in_full_objects_that_recover_brings_back_have_their_chunks() {
+    simulate("1 --script recover-undoes-deletions");
+}
+
+#[test]
+fn in_full_ten_seeds_pass_under_constant_early_collection() {
+    simulate("1 --seeds 10 --early");
 }
 
 mod replay {

@@ -10,7 +10,7 @@ use crate::machine::scheduler::{HostId, now};
 
 /// For how long requests may fail after a fault has begun or ended.
 pub const FAILOVER: Duration = Duration::from_secs(20);
-/// How long a request that must succeed may take, beyond its own stall.
+/// How long a request that must succeed may take, beyond the client's own delays.
 const MAX_LATENCY: Duration = Duration::from_secs(10);
 
 /// The time from which requests must succeed, and the faulty hosts, whose own gateways are exempt.
@@ -34,7 +34,7 @@ pub fn require_now() {
 /// Sends a request. Returns `None` if it failed, and may have taken effect.
 pub async fn send(cluster: &'static Cluster, gateway: HostId, call: Call) -> Option<Response> {
     let (called, method, target) = (now(), call.method, call.target.clone());
-    let (limit, is_conditional) = (MAX_LATENCY + call.stall, call.header.is_some());
+    let (limit, is_conditional) = (MAX_LATENCY + call.stall + call.transfer_time, !call.headers.is_empty());
     let is_required = || {
         let (since, faulty) = &*REQUIRED.lock();
         called >= *since && !faulty.contains(&gateway)

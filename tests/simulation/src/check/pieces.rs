@@ -122,10 +122,19 @@ pub fn observe(disk: &'static Disk, segment: u64, change: Change<'_>) {
 
 /// Records an object whose upload has just been acknowledged, and checks that it is durable.
 pub fn acknowledge(key: &str, body: &[u8], chunk_len: usize) {
+    add_object(key, body, chunk_len, 1);
+}
+
+/// Records a copy, and checks that its chunks exist. It may share them with its source, along with any pending repair.
+pub fn acknowledge_copy(key: &str, body: &[u8], chunk_len: usize) {
+    add_object(key, body, chunk_len, 0);
+}
+
+fn add_object(key: &str, body: &[u8], chunk_len: usize, node_failures: usize) {
     let mut ledger = LEDGER.lock();
     let chunks: Vec<Hash> = body.chunks(chunk_len).map(|chunk| blake3::hash(chunk).into()).collect();
     for chunk in &chunks {
-        if ledger.tolerance(chunk, |record| record.is_synced.then_some(record.disk.host)) < Some(1) {
+        if ledger.tolerance(chunk, |record| record.is_synced.then_some(record.disk.host)) < Some(node_failures) {
             fail!("durability: when it is acknowledged, {}", ledger.describe(key, chunk));
         }
         if !ledger.objects.values().any(|(_, live)| live.contains(chunk)) {
@@ -168,6 +177,11 @@ pub fn any_on(disks: &[&Disk]) -> Option<String> {
     let ledger = LEDGER.lock();
     let mut records = ledger.records.iter().filter(|it| disks.iter().any(|disk| disk.number == it.disk.number));
     records.find(|record| record.read().is_some()).map(|record| ledger.describe("a deleted object", &record.chunk))
+}
+
+/// Returns how many disks the chunk with these bytes may lose, or `None` if it is not stored.
+pub fn tolerance(chunk: &[u8]) -> Option<usize> {
+    LEDGER.lock().tolerance(&blake3::hash(chunk).into(), |record| Some(record.disk.number))
 }
 
 /// Whether a host has written a piece that it has not fsynced yet.

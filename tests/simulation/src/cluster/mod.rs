@@ -10,7 +10,7 @@ use cairn_gateway::gateway::{Gateway, Settings};
 use cairn_gateway_server::middleware::Service;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::{Credentials, RootCredentials, Secret};
-use cairn_storage::node::{Node, NodeOptions};
+use cairn_storage::node::{Node, NodeOptions, Recovering};
 use cairn_storage::seal::Keyring;
 use cairn_storage::types::ClusterSettings;
 use parking_lot::Mutex;
@@ -142,6 +142,22 @@ impl Cluster {
         }
         scheduler::kill(host);
         scheduler::delay(Duration::ZERO).await;
+    }
+
+    /// Stops a node, runs `cairn recover` on its host, and starts it again. Returns the recovered groups.
+    pub async fn recover(&'static self, host: HostId) -> Result<Vec<usize>, String> {
+        self.stop(host).await;
+        let directories = self.members.lock()[&host].disks.iter().map(|disk| disk.path.clone()).collect();
+        scheduler::start(host, std::future::pending());
+        scheduler::delay(Duration::ZERO).await;
+        let command = async move {
+            let recovering = Recovering::plan_with_secret(directories, Some(self.secret.clone())).await?;
+            let groups = recovering.what().alone.iter().map(|voter| voter.group.0 as usize).collect();
+            recovering.go().await.map(|()| groups)
+        };
+        let result = scheduler::call(scheduler::process(host), command).await.expect("nothing kills the command");
+        self.restart(host);
+        result.map_err(|error| error.to_string())
     }
 
     async fn boot(&self, member: Member) -> Result<Running, String> {

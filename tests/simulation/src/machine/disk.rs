@@ -4,6 +4,7 @@
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ use super::scheduler::{self, HostId};
 use super::segments::SimDisk;
 
 const CAPACITY: u64 = 64 << 30;
+/// The free space of a nearly full disk, which is too little for moves, but enough for repairs and clients.
+const NEARLY_FULL: u64 = CAPACITY / 30;
 
 /// A change to a segment file.
 pub enum Change<'a> {
@@ -26,6 +29,8 @@ pub enum Change<'a> {
 
 /// Called after each change, with the segment's number.
 pub static OBSERVER: OnceLock<fn(&'static Disk, u64, Change<'_>)> = OnceLock::new();
+/// Set while other programs have nearly filled all disks.
+pub static ARE_NEARLY_FULL: AtomicBool = AtomicBool::new(false);
 static DISKS: Mutex<Vec<&'static Disk>> = Mutex::new(Vec::new());
 
 pub struct Disk {
@@ -82,7 +87,8 @@ impl Disk {
     }
 
     pub fn file_system(&self) -> io::Result<(u64, FileSystem)> {
-        let free_bytes = self.faults.lock().free.unwrap_or_else(|| CAPACITY - self.segments().occupied());
+        let usable = if ARE_NEARLY_FULL.load(Relaxed) { NEARLY_FULL } else { CAPACITY };
+        let free_bytes = self.faults.lock().free.unwrap_or_else(|| usable - self.segments().occupied());
         Ok((self.number as u64, FileSystem { capacity_bytes: CAPACITY, free_bytes, free_inodes: None }))
     }
 

@@ -72,6 +72,8 @@ static RULES: Mutex<BTreeMap<u64, Rule>> = Mutex::new(BTreeMap::new());
 static BUSY_UNTIL: Mutex<BTreeMap<(HostId, HostId), Duration>> = Mutex::new(BTreeMap::new());
 /// Each listener has a unique number, to which its connections belong.
 static LISTENERS: Mutex<BTreeMap<HostId, (u64, Listener)>> = Mutex::new(BTreeMap::new());
+/// See [`pause_before_sending`].
+static BREAKPOINT: Mutex<Option<Vec<Vec<u8>>>> = Mutex::new(None);
 
 /// Returns a host's address, from the range that is reserved for documentation.
 pub fn address(host: HostId) -> SocketAddr {
@@ -84,6 +86,16 @@ pub async fn disturb(effect: Effect, duration: Duration, applies: impl Fn(HostId
     RULES.lock().insert(id, Rule { applies: Box::new(applies), effect });
     tokio::time::sleep(duration).await;
     RULES.lock().remove(&id);
+}
+
+/// Pauses the next process that sends a request with all these byte strings. The request leaves when the process resumes.
+pub fn pause_before_sending(patterns: Vec<Vec<u8>>) {
+    *BREAKPOINT.lock() = Some(patterns);
+}
+
+fn hits_breakpoint(body: &[u8]) -> bool {
+    let contains = |pattern: &Vec<u8>| body.windows(pattern.len()).any(|window| window == pattern);
+    BREAKPOINT.lock().take_if(|patterns| patterns.iter().all(contains)).is_some()
 }
 
 fn effects(client: HostId, server: HostId) -> Vec<Effect> {
@@ -196,14 +208,21 @@ impl Connection {
         });
         let (head, body) = request.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.ok()?.to_vec();
-        let handler = Arc::new(Mutex::new(None));
+        let (handler, must_pause) = (Arc::new(Mutex::new(None)), hits_breakpoint(&body));
         let (len, this, started) = (body.len(), self.clone(), handler.clone());
         let arrive = move |is_lost: bool| {
             if !is_lost {
                 *started.lock() = this.serve(Request::from_parts(head, body.into()), reply);
             }
         };
-        self.clone().transmit(server, len, Box::new(arrive));
+        let this = self.clone();
+        let transmit = move || this.transmit(server, len, Box::new(arrive));
+        if must_pause {
+            scheduler::pause(client.host);
+            scheduler::schedule(Duration::ZERO, Some(client), transmit);
+        } else {
+            transmit();
+        }
         let this = self.clone();
         let finished = Reply::new(move |finished| {
             if finished.is_none() {

@@ -67,6 +67,11 @@ pub fn current() -> Pid {
     CURRENT.get()
 }
 
+/// Returns the process that runs on a host.
+pub fn process(id: HostId) -> Pid {
+    Pid { host: id, run: host(id).run }
+}
+
 /// Adds an event to the digest of the run, and returns the digest.
 pub fn record(event: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();

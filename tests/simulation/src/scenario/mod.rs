@@ -1,21 +1,26 @@
 //! A run: rounds of faults under load, each followed by recovery, and finally the deletion of all data.
 
+mod early;
 mod faults;
+mod lost_majority;
 mod objects;
 mod operator;
 mod registers;
 pub mod scripts;
+mod transfers;
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use rand::seq::SliceRandom;
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use self::early::Trigger;
 use crate::check::availability::{self, FAILOVER};
 use crate::check::{pieces, status};
 use crate::cluster::{Call, Cluster, Response};
@@ -48,33 +53,74 @@ pub async fn run(plan: Plan, script: Option<scripts::Script>) {
     objects::populate(cluster).await;
     for gateway in cluster.gateways() {
         tokio::spawn(repeat(plan.think_time * 4, move || objects::operate(cluster, gateway)));
+        if plan.collects_early && script.is_none() {
+            tokio::spawn(repeat(plan.think_time * 4, move || transfers::operate(cluster, gateway)));
+        }
         for _ in 0..2 {
             tokio::spawn(repeat(plan.think_time, move || registers::operate(cluster, gateway)));
         }
     }
-    for round in 0..plan.rounds + usize::from(plan.has_outage) {
-        let tolerated: Vec<_> = plan.faults.iter().copied().filter(|fault| fault.is_tolerated()).collect();
-
-        if let Some(script) = script {
-            scripts::run(cluster, script).await;
-        } else if round == plan.rounds {
-            outage(cluster).await;
-        } else if round as u64 % 3 == plan.seed % 3 && !tolerated.is_empty() {
-            within_tolerance(cluster, &tolerated).await;
-        } else {
-            beyond_tolerance(cluster).await;
-        }
+    for round in script.map_or_else(|| Round::draw_all(plan), |script| vec![Round::Script(script)]) {
+        round.run(cluster).boxed().await;
         availability::require(Vec::new());
-        tokio::join!(operator::recover(cluster), sleep(pick(&[Duration::ZERO, Duration::ZERO, FAILOVER * 3 / 2])));
+        let recovered = early::during(cluster, Trigger::Requests, operator::recover(cluster));
+        tokio::join!(recovered, sleep(pick(&[Duration::ZERO, Duration::ZERO, FAILOVER * 3 / 2])));
         registers::check();
     }
-    let _stopped = LOAD.write().await;
+    let _stopped = early::during(cluster, Trigger::Requests, LOAD.write()).await;
+    if plan.collects_early && script.is_none() && journal::counter(early::SWEEPS).load(Relaxed) == 0 {
+        fail!("garbage: no piece was swept early under load");
+    }
     availability::require_now();
     registers::read_all(cluster).await;
     objects::read_all(cluster).await;
-    delete_everything(cluster).await;
+    early::during(cluster, Trigger::Requests, delete_everything(cluster)).await;
     if let Some(name) = FORBIDDEN.iter().find(|name| journal::counter(name).load(Relaxed) > 0) {
         fail!("the counter {name} is not zero");
+    }
+}
+
+/// A part of a run that begins with a healthy cluster.
+enum Round {
+    Script(scripts::Script),
+    WithinTolerance(Vec<Fault>),
+    BeyondTolerance,
+    Outage,
+    WithoutFaults,
+    PausedGateway,
+    LostMajority,
+}
+
+impl Round {
+    fn draw_all(plan: &Plan) -> Vec<Self> {
+        let tolerated: Vec<_> = plan.faults.iter().copied().filter(|fault| fault.is_tolerated()).collect();
+        let of_faults = |round| match round as u64 % 3 == plan.seed % 3 && !tolerated.is_empty() {
+            true => Self::WithinTolerance(tolerated.clone()),
+            false => Self::BeyondTolerance,
+        };
+        let mut rounds: Vec<_> = (0..plan.rounds).map(of_faults).collect();
+        if plan.collects_early {
+            rounds.extend([Self::WithoutFaults, Self::PausedGateway]);
+            rounds.push(if plan.loses_majority { Self::LostMajority } else { Self::PausedGateway });
+            rounds.shuffle(&mut rand::rng());
+        }
+        rounds.extend(plan.has_outage.then_some(Self::Outage));
+        rounds
+    }
+
+    async fn run(self, cluster: &'static Cluster) {
+        let work = match &self {
+            Self::WithinTolerance(kinds) => within_tolerance(cluster, kinds).boxed(),
+            Self::BeyondTolerance => beyond_tolerance(cluster).boxed(),
+            Self::WithoutFaults => early::without_faults(cluster).boxed(),
+            Self::PausedGateway => early::pause_gateway(cluster).boxed(),
+            Self::Script(script) => return scripts::run(cluster, *script).await,
+            Self::Outage => return outage(cluster).await,
+            Self::LostMajority => {
+                return lost_majority::run(cluster, seconds(30.0..100.0), seconds(0.0..pick(&[8.0, 100.0]))).await;
+            }
+        };
+        early::during(cluster, Trigger::random(), work).await;
     }
 }
 
@@ -171,13 +217,15 @@ async fn delete_everything(cluster: &'static Cluster) {
             must(cluster, "DELETE", &format!("/{bucket}/{key}")).await;
         }
     }
-    let grace = cluster.plan.final_grace;
+    let plan = &cluster.plan;
+    let grace = if plan.collects_early { plan.grace } else { plan.final_grace };
     note!("== everything is deleted, and the grace time is {grace:?}");
-    if grace != cluster.plan.grace {
+    if grace != plan.grace {
         must(cluster, "POST", &format!("/_cairn/admin/v1/config/gc-grace?force&ms={}", grace.as_millis())).await;
     }
     // A disk that has missed a hint finds the garbage in its next full scan, within seven grace times.
-    let (deleted, limit) = (now(), grace * 10 + Duration::from_secs(300));
+    let wait = if plan.collects_early { Duration::ZERO } else { grace * 10 };
+    let (deleted, limit) = (now(), wait + Duration::from_secs(300));
     while let Some(left) = pieces::any_on(&cluster.disks()) {
         if now() - deleted > limit {
             fail!("garbage: after {limit:?}, {left}");

@@ -118,6 +118,9 @@ async fn end_drain(cluster: &'static Cluster, status: &Value) -> bool {
     let node = nodes.iter().find(|node| identity(node.disks[0]).is_some_and(|it| *id == it.1)).expect("a member");
     if node.has_gateway || nodes.len() <= cluster.plan.nodes.max(4) || id.as_u64().is_some_and(|id| id % 4 == 0) {
         post(cluster, &format!("nodes/{id}/undrain")).await;
+    } else if list(&status["disks"]).iter().any(|disk| disk["node"] == *id && disk["state"] == "active") {
+        // The replacement of a dead disk joins as active.
+        post(cluster, &format!("nodes/{id}/drain")).await;
     } else if post(cluster, &format!("nodes/{id}/remove")).await {
         journal::count("drained nodes removed");
         availability::require(Vec::new());

@@ -45,14 +45,14 @@ pub async fn operate(cluster: &'static Cluster, gateway: HostId) {
 async fn request(cluster: &'static Cluster, gateway: HostId, key: u64, action: Action) {
     let target = format!("/registers/{key:05}");
     let is_listing = action == Action::Read && rand::random_ratio(1, 8);
-    let put = |value, header| Call { body: body(value), header, ..Call::new("PUT", &target) };
+    let put = |value, headers| Call { body: body(value), headers, ..Call::new("PUT", &target) };
     let call = match action {
         Action::Read if is_listing => Call::new("GET", &format!("/registers?prefix={key:05}")),
         Action::Read => Call::new("GET", &target),
         Action::Delete => Call::new("DELETE", &target),
-        Action::Write(value) => put(value, None),
-        Action::Create(value) => put(value, Some(("if-none-match", "*".to_owned()))),
-        Action::Replace(old, new) => put(new, Some(("if-match", hex::encode(Md5::digest(body(old)))))),
+        Action::Write(value) => put(value, Vec::new()),
+        Action::Create(value) => put(value, vec![("if-none-match", "*".to_owned())]),
+        Action::Replace(old, new) => put(new, vec![("if-match", hex::encode(Md5::digest(body(old))))]),
     };
     let event = Event { action, outcome: Outcome::Unknown, called: now(), returned: now() };
     let position = HISTORY.lock()[&key].len();

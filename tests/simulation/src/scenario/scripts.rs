@@ -4,16 +4,21 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
+use super::early::{self, Trigger};
 use super::faults::inject;
-use super::must;
+use super::transfers::{self, PausePoint, PausedUpload};
+use super::{LOAD, lost_majority, must, objects};
 use crate::check::availability::{self, FAILOVER};
-use crate::check::status::list;
+use crate::check::pieces;
+use crate::check::status::{self, list};
 use crate::cluster::{Cluster, Member, identity};
+use crate::machine::journal::{self, fail};
 use crate::machine::network::{Effect, disturb};
-use crate::machine::{journal, scheduler};
+use crate::machine::scheduler;
 use crate::plan::Fault;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -25,7 +30,21 @@ pub enum Script {
     NewDiskHangs,
     LeaderIsFirewalled,
     LeaderIsCutOff,
+    SeedIsCutOff,
     VoterNeedsSnapshot,
+    CommitAfterSweep,
+    SlowTransfers,
+    DuplicateUploads,
+    RecoverUndoesDeletions,
+}
+
+impl Script {
+    pub fn collects_early(self) -> bool {
+        matches!(
+            self,
+            Self::CommitAfterSweep | Self::SlowTransfers | Self::DuplicateUploads | Self::RecoverUndoesDeletions
+        )
+    }
 }
 
 /// Runs a script on a healthy cluster of four nodes, which must then recover.
@@ -36,8 +55,13 @@ pub async fn run(cluster: &'static Cluster, script: Script) {
         Script::NewDiskHangs => new_disk_hangs(cluster).await,
         Script::LeaderIsFirewalled => leader_is_firewalled(cluster).await,
         Script::LeaderIsCutOff => leader_is_cut_off(cluster).await,
+        Script::SeedIsCutOff => seed_is_cut_off(cluster).await,
         Script::VoterNeedsSnapshot => voter_needs_snapshot(cluster).await,
         Script::NewVoterHangs => new_voter_hangs(cluster).await,
+        Script::CommitAfterSweep => on_full_disks(cluster, commit_after_sweep(cluster).boxed()).await,
+        Script::SlowTransfers => on_full_disks(cluster, slow_transfers(cluster).boxed()).await,
+        Script::DuplicateUploads => on_full_disks(cluster, duplicate_uploads(cluster).boxed()).await,
+        Script::RecoverUndoesDeletions => recover_undoes_deletions(cluster).boxed().await,
     }
 }
 
@@ -101,10 +125,88 @@ async fn leader_is_cut_off(cluster: &'static Cluster) {
     }
 }
 
+/// The node from which a gateway gets its map still responds, but reaches no other. Meanwhile, the cluster changes.
+async fn seed_is_cut_off(cluster: &'static Cluster) {
+    let (gateway, seed) = (cluster.gateways()[1], by_role(cluster, 1).await.remove(0));
+    let host = seed.host;
+    cluster.restart(gateway);
+    disturb(Effect::Block, 8 * SECOND, move |client, server| client == gateway && server != host).await;
+    assert!(cluster.is_running(gateway), "the gateway has not joined through the only node that it reaches");
+    // The seed is also the leader, so the requests must find its successor.
+    availability::require(vec![host]);
+    let checked = async {
+        sleep(10 * SECOND).await;
+        cluster.add(1, false);
+        sleep(FAILOVER).await;
+        let status =
+            cluster.admin("GET", "status").await.unwrap_or_else(|error| fail!("availability: status: {error}"));
+        let up = list(&status["disks"]).iter().filter(|disk| disk["up"] == true).count();
+        if status["health"] == "unavailable" || list(&status["disks"]).len() < 5 || up < 4 {
+            fail!("availability: the gateway sees {up} disks up: {}", status::summary(&status));
+        }
+    };
+    tokio::join!(inject(cluster, Fault::NoOutbound, seed, FAILOVER + 20 * SECOND), checked);
+}
+
 async fn voter_needs_snapshot(cluster: &'static Cluster) {
     let installed = journal::counter("cairn_raft_snapshots_installed_total");
     let before = installed.load(Relaxed);
     inject(cluster, Fault::PowerCut, by_role(cluster, 1).await.remove(1), 60 * SECOND).await;
     sleep(10 * SECOND).await;
     assert!(installed.load(Relaxed) > before, "the voter has installed no snapshot");
+}
+
+/// Runs a script on nearly full disks, without other clients.
+async fn on_full_disks(cluster: &'static Cluster, script: BoxFuture<'_, ()>) {
+    let _stopped = LOAD.write().await;
+    availability::require_now();
+    early::during(cluster, Trigger::NearlyFullDisks, script).await;
+    objects::read_all(cluster).await;
+    assert_counted(early::SWEEPS);
+}
+
+fn assert_counted(counter: &str) {
+    assert!(journal::counter(counter).load(Relaxed) > 0, "the counter `{counter}` is zero");
+}
+
+/// A gateway is paused with a commit in hand, until its chunk is gone.
+async fn commit_after_sweep(cluster: &'static Cluster) {
+    availability::waive();
+    let upload = PausedUpload::start(cluster, PausePoint::AtCommit).await;
+    let deadline = scheduler::now() + 120 * SECOND;
+    while pieces::tolerance(&upload.body).is_some() && scheduler::now() < deadline {
+        sleep(SECOND).await;
+    }
+    upload.resume(cluster).await;
+    assert_counted("uploads resumed after their chunk was swept");
+    availability::require_now();
+}
+
+/// Slow transfers keep their chunks, while those of another object are swept.
+async fn slow_transfers(cluster: &'static Cluster) {
+    let (gateway, key, body) = (cluster.gateways()[0], objects::new_key(), objects::unique_content(cluster, 0));
+    objects::put(cluster, gateway, &key, &body).await;
+    objects::delete(cluster, gateway, &key).await;
+    transfers::run_each(cluster).await;
+    assert_eq!(pieces::tolerance(&body), None, "a deleted object has outlasted the transfers");
+    assert_counted("cairn_gc_holds_total");
+}
+
+/// Deleted contents are uploaded again, at each second of their collection.
+async fn duplicate_uploads(cluster: &'static Cluster) {
+    let reupload = |delay: u32| async move {
+        let (gateway, key, body) = (cluster.gateways()[0], objects::new_key(), objects::unique_content(cluster, 0));
+        objects::put(cluster, gateway, &key, &body).await;
+        objects::delete(cluster, gateway, &key).await;
+        sleep(delay * SECOND).await;
+        objects::put(cluster, gateway, &key, &body).await;
+    };
+    join_all((0..70).map(reupload)).await;
+    sleep(60 * SECOND).await;
+}
+
+/// A voter is down while objects are deleted, for long enough to sweep them, and then is the only survivor.
+async fn recover_undoes_deletions(cluster: &'static Cluster) {
+    lost_majority::run(cluster, 100 * SECOND, 90 * SECOND).await;
+    assert_counted("deletions undone by recover");
 }

@@ -1,0 +1,117 @@
+//! A group loses all voters but one under early collection, and the operator runs `cairn recover`.
+//!
+//! The deletions that the survivor has missed are undone, and those objects must still have their chunks. The voters lose
+//! only their metadata, so a missing piece was swept. The other clients stop first, so none of their writes may be lost.
+
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::sleep;
+
+use super::early::{self, Trigger};
+use super::transfers::{PausePoint, PausedUpload};
+use super::{LOAD, must, objects, operator, seconds};
+use crate::check::availability::{self, FAILOVER};
+use crate::check::pieces::{self, FULL_TOLERANCE};
+use crate::check::status::list;
+use crate::cluster::{Call, Cluster, identity};
+use crate::machine::disk::Disk;
+use crate::machine::journal::{self, fail, note};
+use crate::machine::scheduler;
+use crate::plan::pick;
+
+/// The number of objects that are deleted before the loss, at equal intervals.
+const DELETIONS: u32 = 8;
+/// How long the operator waits for a node to open its disks.
+const START_TIME: Duration = Duration::from_secs(10);
+
+/// Deletes objects for `duration`, and then destroys the majority. The survivor is down for the last `lag` of that time.
+pub async fn run(cluster: &'static Cluster, duration: Duration, lag: Duration) {
+    note!("== a group loses its majority");
+    let _stopped = early::during(cluster, Trigger::Requests, LOAD.write()).await;
+    let gateway = cluster.gateways()[0];
+    let deleted: Vec<_> = (0..DELETIONS).map(|_| (objects::new_key(), objects::unique_content(cluster, 0))).collect();
+    for (key, body) in &deleted {
+        while objects::put(cluster, gateway, key, body).await.is_none() {
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+    operator::recover(cluster).await;
+    let status = cluster.admin("GET", "status").await.expect("a status");
+    let groups: Vec<_> = list(&status["groups"]).iter().map(|group| voters(cluster, group)).collect();
+    let mut lost = pick(&groups[1..]);
+    let survivor = lost.swap_remove(rand::random_range(0..lost.len()));
+    let tolerances = || deleted.iter().map(|(_, body)| pieces::tolerance(body).min(Some(FULL_TOLERANCE))).collect();
+    let before: Vec<_> = tolerances();
+
+    availability::waive();
+    let upload = PausedUpload::start(cluster, PausePoint::AtCommit).await;
+    let deletions = async {
+        for (key, _) in &deleted {
+            tokio::join!(objects::delete(cluster, gateway, key), sleep(duration / DELETIONS));
+        }
+    };
+    let outage = async {
+        sleep(duration.saturating_sub(lag)).await;
+        note!("the survivor on {} goes down", survivor.path.display());
+        scheduler::kill(survivor.host);
+    };
+    early::during(cluster, Trigger::NearlyFullDisks, async { tokio::join!(deletions, outage) }).await;
+    // Later, repair would hide a sweep that has missed the survivor's copy.
+    let after: Vec<_> = tolerances();
+    let recovered = async {
+        destroy_metadata(cluster, &lost).await;
+        cluster.restart(survivor.host);
+        recover(cluster, &groups, &lost).await;
+        sleep(seconds(0.0..10.0)).await;
+        upload.resume(cluster).await;
+        tokio::join!(operator::recover(cluster), sleep(FAILOVER));
+    };
+    early::during(cluster, Trigger::Requests, Box::pin(recovered)).await;
+
+    availability::require_now();
+    for (((key, body), before), after) in deleted.iter().zip(before).zip(after) {
+        if cluster.send(gateway, Call::new("HEAD", key)).await.status == 404 {
+            continue;
+        }
+        journal::count("deletions undone by recover");
+        if after < before || must(cluster, "GET", key).await.body != body {
+            fail!("deletion: `recover` has brought back {key}, whose tolerance fell from {before:?} to {after:?}");
+        }
+        objects::acknowledge(cluster, key, body);
+    }
+    objects::read_all(cluster).await;
+}
+
+fn voters(cluster: &Cluster, group: &Value) -> Vec<&'static Disk> {
+    let is_voter = |(id, _): (String, u64)| list(&group["voters"]).iter().any(|voter| voter["disk"] == id);
+    cluster.disks().into_iter().filter(|disk| identity(disk).is_some_and(is_voter)).collect()
+}
+
+async fn destroy_metadata(cluster: &'static Cluster, disks: &[&Disk]) {
+    disks.iter().for_each(|disk| scheduler::kill(disk.host));
+    scheduler::delay(Duration::ZERO).await;
+    for disk in disks {
+        note!("the metadata on {} is destroyed", disk.path.display());
+        std::fs::write(disk.path.join("meta/db/CURRENT"), "damaged").expect("a database");
+        cluster.restart(disk.host);
+    }
+}
+
+/// Runs `cairn recover` on the survivors of each group that has lost its majority, until one has recovered the group.
+async fn recover(cluster: &'static Cluster, groups: &[Vec<&'static Disk>], lost: &[&Disk]) {
+    let mut recovered = Vec::new();
+    for (group, voters) in groups.iter().enumerate() {
+        let is_intact = |voter: &&Disk| lost.iter().all(|disk| disk.number != voter.number);
+        let mut survivors: Vec<_> = voters.iter().copied().filter(is_intact).collect();
+        let has_majority = survivors.len() > voters.len() / 2;
+        while !has_majority && !recovered.contains(&group) {
+            let Some(survivor) = survivors.pop() else { fail!("recovery: no node has recovered group {group}") };
+            sleep(START_TIME).await;
+            let result = cluster.recover(survivor.host).await;
+            note!("operator: recover {}: {result:?}", survivor.path.display());
+            recovered.extend(result.unwrap_or_default());
+        }
+    }
+    journal::count("lost majorities recovered");
+}
