@@ -220,7 +220,7 @@ impl Remote {
                 }
                 let is_refusal = matches!(failure, CallError::Unauthorized(_));
                 match ServiceError::from(failure) {
-                    ServiceError::Unavailable => {}
+                    ServiceError::Unavailable => self.demote(address),
                     error if is_refusal => refusals.push((address.clone(), error)),
                     error => return Err(error),
                 }

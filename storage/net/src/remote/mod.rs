@@ -38,6 +38,7 @@ use http::Method;
 use parking_lot::{Mutex, RwLock};
 use pool::Pool;
 
+use crate::cluster::formation::has_majority;
 use crate::cluster::{Ballot, Credentials, SingleFlight};
 use crate::mdns;
 use crate::wire::map_delta::{Digest, Freshness, Routes};
@@ -168,6 +169,9 @@ pub struct Remote {
     known: RwLock<ClusterView>,
     /// Unresponsive nodes, and until when they are avoided.
     avoided: Mutex<HashMap<String, Instant>>,
+    /// When each node last failed a request or reached no majority. A node that responds may still be cut off from the
+    /// others, so they are preferred until they fail too.
+    demoted: Mutex<HashMap<String, Instant>>,
     leaders: Mutex<meta::Leaders>,
     /// The cluster id and generation (recovery history) sent with each request; `None` until this process has a
     /// cluster.
@@ -207,6 +211,7 @@ impl Remote {
             joins: RwLock::default(),
             known: RwLock::new(known),
             avoided: Mutex::default(),
+            demoted: Mutex::default(),
             leaders: Mutex::default(),
             cluster: RwLock::default(),
             newer: Mutex::default(),
@@ -310,7 +315,11 @@ impl Remote {
     async fn refresh(&self, freshness: Freshness) -> Result<(), CallError> {
         let (mut failure, mut refusal) = (None, None);
         for address in self.nodes() {
-            match self.current_view(&address, freshness).await {
+            let view = self.current_view(&address, freshness).await;
+            if view.as_ref().is_ok_and(|view| !has_majority(view, None)) {
+                self.demote(&address);
+            }
+            match view {
                 Ok(view) => match self.take(&address, view) {
                     Ok(()) => return self.refresh_level(&address).await,
                     Err(error) => failure = Some(error),
@@ -318,6 +327,7 @@ impl Remote {
                 Err(error @ CallError::Unauthorized(_)) => refusal = Some(error),
                 Err(error) => failure = Some(error),
             }
+            self.demote(&address);
         }
         // Report an authentication failure only if all nodes rejected this process.
         Err(failure.or(refusal).unwrap_or_else(|| CallError::NotSent("no node address is known".to_owned())))
@@ -351,7 +361,7 @@ impl Remote {
         Ok(())
     }
 
-    /// Returns all known node addresses, the avoided ones last.
+    /// Returns all known node addresses, with the demoted and then the avoided ones last.
     fn nodes(&self) -> Vec<String> {
         let mut nodes = self.joins.read().clone();
         nodes.extend(self.known.read().addresses.values().cloned());
@@ -360,8 +370,14 @@ impl Remote {
         let now = Instant::now();
         let mut avoided = self.avoided.lock();
         avoided.retain(|_, until| *until > now);
-        nodes.sort_by_key(|address| avoided.contains_key(address));
+        let mut demoted = self.demoted.lock();
+        demoted.retain(|address, _| seen.contains(address));
+        nodes.sort_by_key(|address| (avoided.contains_key(address), demoted.get(address).copied()));
         nodes
+    }
+
+    fn demote(&self, address: &str) {
+        self.demoted.lock().insert(address.to_owned(), Instant::now());
     }
 
     fn avoid(&self, address: &str) {
