@@ -151,7 +151,8 @@ fn explain_salvage(salvage: &Salvage) {
         0 => outln!("  No acknowledged write is lost."),
         lost => outln!(
             "  The last {lost} records cannot be read; a write takes about eight. What remains: {}.\n  \
-             Later uploads are lost, and later deletes and changes are undone.",
+             Later uploads are lost, and later deletes and changes are undone.\n  \
+             An object that comes back is unreadable if its space was already freed; `cairn fsck` names those.",
             age(salvage.last_write_ms, now_ms())
         ),
     }

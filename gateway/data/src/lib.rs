@@ -11,6 +11,8 @@ mod cipher;
 mod coded_test;
 mod compression;
 mod decode;
+#[cfg(test)]
+mod early_collection_test;
 mod error;
 #[cfg(test)]
 mod fake;
@@ -18,6 +20,7 @@ mod hash;
 mod intake;
 mod multi_md5;
 mod pool;
+mod protection;
 mod quorum;
 mod read;
 mod read_plan;
@@ -25,12 +28,14 @@ mod recent;
 mod repair_reports;
 mod response_budget;
 mod restore;
+mod rounds;
 #[cfg(test)]
 mod rules_test;
 mod settings;
 mod shared;
 mod since;
 mod slow_disks;
+mod space_wait;
 mod store;
 mod stored;
 mod write;
@@ -43,18 +48,22 @@ use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, PartDigests};
 use cairn_storage_base::types::{ChunkId, GroupId, Level, StorageRule};
 use cairn_storage_base::{memory, placement};
 use futures::{Stream, StreamExt};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 pub use self::cipher::{DataKey, Seal, sealed_len};
 pub use self::decode::decode_chunk;
 pub use self::error::ReadError;
-use self::hash::HashPermits;
+use self::hash::{Digests, HashPermits};
 pub use self::intake::Intake;
 use self::intake::{BodySpec, Source};
 use self::pool::Pool;
+pub use self::protection::Protection;
+use self::protection::{Protector, Transfer};
 use self::read::{ChunkStream, Reader};
 pub use self::read_plan::ReadPlan;
 pub use self::response_budget::ResponseReservation;
@@ -78,11 +87,14 @@ impl DataPath {
 
     fn with_placement(client: Client, settings: DataSettings, place: PlacementFn) -> Self {
         let budget = ResponseBudget::new(settings.read_pool_bytes);
+        let writer = Writer::new(client.clone(), place, &settings);
+        let protector = Protector::new(client.clone(), writer.clone());
         let shared = Arc::new(Shared {
             client: client.clone(),
             pool: Pool::new(settings.pool_bytes, memory::lendable(), settings.pool_wait),
-            writer: Writer::new(client.clone(), place, &settings),
-            reader: Arc::new(Reader::new(client, place, settings.clone(), budget.clone())),
+            writer,
+            reader: Arc::new(Reader::new(client, place, settings.clone(), budget.clone(), protector.clone())),
+            protector,
             budget,
             turns: HashPermits::new(),
             hash_now: Notify::new(),
@@ -163,6 +175,19 @@ impl DataPath {
         ChunkStream::new(self.0.reader.clone(), group, plan).into_stream()
     }
 
+    /// Reads the byte range that `plan` describes, and returns the digests and checksum of its plaintext.
+    pub async fn digest(
+        &self,
+        group: GroupId,
+        plan: ReadPlan,
+        algorithm: ChecksumAlgorithm,
+    ) -> Result<(PartDigests, Option<Checksum>), S3Error> {
+        let len = plan.last.saturating_add(1).saturating_sub(plan.first);
+        let digests = Box::new(Digests::of_part(false, Some(algorithm)));
+        let hashes = self.0.turns.digest(self.read(group, plan).boxed(), len, digests).await?;
+        Ok((PartDigests { md5: hashes.md5, crc64: hashes.crc64 }, hashes.checksum))
+    }
+
     /// Returns the byte range that `plan` describes as a response body of known length, once the first bytes have
     /// arrived. A failure before then is `ServiceUnavailable`, `SlowDown` or `InternalError`; a later one aborts the
     /// connection. When memory is scarce, the body waits for each frame to be dropped before it yields the next.
@@ -181,10 +206,26 @@ impl DataPath {
         self.0.budget.whole(len, Class::Backup, self.0.settings.pool_wait).await
     }
 
+    /// Protects the chunks of a stored body, if it has any, from early garbage collection while its commit is delayed.
+    pub fn protect(&self, group: GroupId, body: &NewBody) -> Option<Protection> {
+        matches!(body, NewBody::Chunks { .. }).then(|| self.0.protector.protect(group, Transfer::Commit(body.clone())))
+    }
+
+    /// Protects an object's chunks from early garbage collection between several reads of `plan`.
+    pub fn protect_source(&self, group: GroupId, plan: &ReadPlan) -> Protection {
+        self.0.protector.protect(group, Transfer::Download(plan.manifest))
+    }
+
+    /// Pauses a write that found the disks full, which the caller then tries again. `since` is `None` in the first call.
+    /// Fails with `StorageFull` unless garbage collection is freeing space, and with `SlowDown` if that takes too long.
+    pub async fn wait_for_space(&self, since: &mut Option<Instant>) -> Result<(), S3Error> {
+        self.0.writer.space.wait(since).await
+    }
+
     /// Renews the protection of the body's chunks from garbage collection, after a commit was rejected with
     /// `Rejection::TouchTooOld`, and updates their disks and age in `body`. Returns the new [`Stored::since`]. Fails
     /// with `ServiceUnavailable` if too few disks still have a chunk; the client must then upload the body again.
     pub async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<Since, S3Error> {
-        self.0.writer.retouch(group, body).await
+        self.0.writer.retouch(group, body).await.inspect(|_| self.0.protector.release_restored(group, body))
     }
 }

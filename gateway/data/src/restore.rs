@@ -39,6 +39,7 @@ pub(crate) async fn restore_chunk(
         return Err(S3Error::with(Code::BadDigest, format!("The bytes do not have the hash of chunk {id}.")));
     }
     let written = shared.writer.write(id, pieces, stored_len, parity).await?;
+    shared.protector.protect_restored(id, written.sought());
     let (body, _) = shared.writer.body(vec![written], shared.settings.disk_timeout).await?;
     let NewBody::Chunks { acknowledged, homes, .. } = body else { return Err(Code::InternalError.into()) };
     Ok(acknowledged.iter().zip(&homes).all(|(acknowledged, homes)| acknowledged & homes == *homes))

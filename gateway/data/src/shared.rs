@@ -7,6 +7,7 @@ use tokio::sync::Notify;
 
 use crate::hash::HashPermits;
 use crate::pool::Pool;
+use crate::protection::Protector;
 use crate::read::Reader;
 use crate::response_budget::ResponseBudget;
 use crate::settings::DataSettings;
@@ -17,6 +18,7 @@ pub(crate) struct Shared {
     pub(crate) settings: DataSettings,
     pub(crate) pool: Arc<Pool>,
     pub(crate) writer: Writer,
+    pub(crate) protector: Arc<Protector>,
     pub(crate) reader: Arc<Reader>,
     pub(crate) budget: Arc<ResponseBudget>,
     pub(crate) turns: HashPermits,

@@ -25,6 +25,7 @@ use super::{Shared, Since, Stored};
 use crate::boundaries::{Boundaries, WINDOW, can_afford_short_chunk};
 use crate::compression::{FRAME, Packer};
 use crate::intake::BodySpec;
+use crate::protection::{Protection, Transfer};
 
 /// A chunk may end at any length while the rest of its body still fits into chunks of this many bytes. For a body of
 /// 5 GiB, that leaves over 6,000 chunks to spare.
@@ -46,7 +47,8 @@ pub(crate) async fn store(
     rule: StorageRule,
 ) -> Result<Stored, S3Error> {
     shared.writer.check_second_node()?;
-    let digests = Digests::new(spec.sha256.is_some(), spec.checksum.algorithm);
+    let new_digests = if spec.may_inline || spec.key.is_some() { Digests::new } else { Digests::of_part };
+    let digests = new_digests(spec.sha256.is_some(), spec.checksum.algorithm);
     let inline = spec.may_inline && spec.length <= shared.settings.inline_max as u64;
     let mut seal = None;
     let (hashes, size, (body, since)) = if inline || spec.length == 0 {
@@ -64,6 +66,7 @@ pub(crate) async fn store(
         let Chunker { lane, writes, taken: size, .. } = chunker;
         let hashes = lane.finish().await?;
         spec.verify(source, &hashes)?;
+        let _protection = writes.protection.clone();
         let written = writes.finish().await?;
         let body = match size {
             0 => (NewBody::Empty, Since::now()),
@@ -73,7 +76,7 @@ pub(crate) async fn store(
     };
     metrics::counter!("cairn_received_bytes_total").increment(size);
     let md5 = spec.key.as_ref().map_or(hashes.md5, |key| key.etag(hashes.md5));
-    Ok(Stored { size, md5, checksum: hashes.checksum, body, since, seal })
+    Ok(Stored { size, md5, checksum: hashes.checksum, crc64: hashes.crc64, body, since, seal })
 }
 
 /// Reads a short body into its own buffer, since the incoming pieces may be slices that pin large buffers.
@@ -353,12 +356,14 @@ struct Writes {
     /// When the finished chunks' protection from garbage collection was last renewed, and the task that renews it.
     kept: (Since, Option<AbortOnDropHandle<()>>),
     touch_interval_ms: u64,
+    protection: Arc<Protection>,
 }
 
 impl Writes {
     fn new(shared: Arc<Shared>, group: GroupId, max_in_flight: usize) -> Self {
         let (kept, touch_interval_ms) = ((Since::now(), None), shared.writer.touch_interval_ms());
         Self {
+            protection: Arc::new(shared.protector.protect(group, Transfer::Upload(Vec::new()))),
             shared,
             group,
             tasks: JoinSet::new(),
@@ -394,6 +399,7 @@ impl Writes {
             self.wait_for_one().await?;
         }
         let (shared, group, place) = (self.shared.clone(), self.group, self.started);
+        let protection = self.protection.clone();
         self.started += 1;
         self.tasks.spawn(inherit(async move {
             let Hashed { hash, pieces, is_compressed } = hashed.await.map_err(|_| Code::InternalError)?;
@@ -402,6 +408,7 @@ impl Writes {
                 shared.reader.recent.keep(id, &pieces);
             }
             let written = shared.writer.write(id, pieces, length, parity).await?;
+            protection.add(written.sought());
             Ok((place, if is_compressed { written.compressed() } else { written }))
         }));
         Ok(())

@@ -4,6 +4,7 @@
 //!
 //! The crate's documentation explains what must be durable before a response, and why that is enough.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -46,6 +47,10 @@ pub enum Op {
     Drop { id: ChunkId, grace_ms: u64, answer: Responder<bool> },
     /// Deletes each chunk whose last touch is at the given time. Returns for each whether it did.
     DeleteUntouched { pieces: Vec<(ChunkId, UnixMillis)>, answer: Responder<Vec<bool>> },
+    /// Removes and adds candidates for early deletion. `removed: None` removes all.
+    Candidates { removed: Option<Vec<ChunkId>>, added: Vec<ChunkId>, answer: Responder<bool> },
+    /// Deletes each chunk that is still a candidate. Returns for each whether it did.
+    DeleteCandidates { ids: Vec<ChunkId>, answer: Responder<Vec<bool>> },
     /// Removes items from worklists, then adds chunks that exist.
     Work { finished: Vec<WorkItem>, added: Vec<(Worklist, ChunkId)>, answer: Responder<bool> },
     /// Records that the copy at `at` is corrupt, and returns whether that copy still exists. `checksums`, if given,
@@ -75,11 +80,12 @@ enum PendingReply {
 /// Commits operations in batches, until `Stop` arrives or all senders are dropped.
 pub fn run(shared: &Shared, mut ops: mpsc::Receiver<Op>) {
     let mut pending = Vec::with_capacity(BATCH);
+    let mut candidates = HashSet::new();
     while runtime::block_on(ops.recv_many(&mut pending, BATCH)) > 0 {
         let stop = pending.iter().position(|op| matches!(op, Op::Stop));
         pending.truncate(stop.unwrap_or(pending.len()));
         supervisor::working();
-        commit(shared, &mut pending);
+        commit(shared, &mut pending, &mut candidates);
         supervisor::idle();
         if stop.is_some() {
             return;
@@ -87,7 +93,7 @@ pub fn run(shared: &Shared, mut ops: mpsc::Receiver<Op>) {
     }
 }
 
-fn commit(shared: &Shared, pending: &mut Vec<Op>) {
+fn commit(shared: &Shared, pending: &mut Vec<Op>, candidates: &mut HashSet<ChunkId>) {
     if shared.check().is_ok()
         && let Err(error) = sync_segments(shared, pending)
     {
@@ -103,7 +109,7 @@ fn commit(shared: &Shared, pending: &mut Vec<Op>) {
     let mut result = Ok(());
     for op in pending.drain(..) {
         // If the index cannot be read, the whole batch is discarded.
-        match decide(shared, &mut batch, &mut written, op) {
+        match decide(shared, &mut batch, &mut written, candidates, op) {
             Ok(answer) => held.push(answer),
             Err(error) => result = Err(error),
         }
@@ -146,10 +152,17 @@ fn sync_segments(shared: &Shared, pending: &[Op]) -> std::io::Result<()> {
 }
 
 /// Adds one operation's index changes to `batch`, on top of those of the earlier operations.
-fn decide(shared: &Shared, batch: &mut Batch<'_>, written: &mut Written, op: Op) -> Result<PendingReply, ChunkError> {
+fn decide(
+    shared: &Shared,
+    batch: &mut Batch<'_>,
+    written: &mut Written,
+    candidates: &mut HashSet<ChunkId>,
+    op: Op,
+) -> Result<PendingReply, ChunkError> {
     match op {
         Op::Stored(stored) => {
             written.add(&stored);
+            candidates.remove(&stored.id);
             decide_stored(batch, stored.id, stored.entry, stored.replaces)?;
             Ok(PendingReply::Put(stored.answer))
         }
@@ -160,6 +173,7 @@ fn decide(shared: &Shared, batch: &mut Batch<'_>, written: &mut Written, op: Op)
                     // A damaged copy is kept for its good blocks, but nobody may rely on it.
                     let is_good = shared.segments.damage(&id, &entry).is_none();
                     touch(batch, id, entry, now);
+                    candidates.remove(&id);
                     Ok(is_good)
                 }
                 _ => Ok(false),
@@ -191,6 +205,21 @@ fn decide(shared: &Shared, batch: &mut Batch<'_>, written: &mut Written, op: Op)
                 Ok(remove(batch, id, entry))
             };
             Ok(PendingReply::Flags(answer, pieces.into_iter().map(delete).collect::<Result<_, ChunkError>>()?))
+        }
+        Op::Candidates { removed, added, answer } => {
+            match removed {
+                Some(ids) => ids.iter().for_each(|id| _ = candidates.remove(id)),
+                None => *candidates = HashSet::new(),
+            }
+            candidates.extend(added);
+            Ok(PendingReply::Flag(answer, true))
+        }
+        Op::DeleteCandidates { ids, answer } => {
+            let delete = |id: ChunkId| {
+                let entry = if candidates.remove(&id) { batch.lookup(&id)? } else { None };
+                Ok(remove(batch, id, entry))
+            };
+            Ok(PendingReply::Flags(answer, ids.into_iter().map(delete).collect::<Result<_, ChunkError>>()?))
         }
         Op::Work { finished, added, answer } => {
             finished.iter().try_for_each(|item| batch.finish_work(item))?;
@@ -308,12 +337,14 @@ impl PendingReply {
 fn refuse(op: Op, error: &DiskError) {
     match op {
         Op::Stored(stored) => drop(stored.answer.send(Err(error.clone()))),
-        Op::Touch { answer, .. } | Op::Condemn { answer, .. } | Op::DeleteUntouched { answer, .. } => {
-            drop(answer.send(Err(error.clone())))
-        }
-        Op::Drop { answer, .. } | Op::MarkCorrupt { answer, .. } | Op::Work { answer, .. } => {
-            drop(answer.send(Err(error.clone())))
-        }
+        Op::Touch { answer, .. }
+        | Op::Condemn { answer, .. }
+        | Op::DeleteUntouched { answer, .. }
+        | Op::DeleteCandidates { answer, .. } => drop(answer.send(Err(error.clone()))),
+        Op::Drop { answer, .. }
+        | Op::MarkCorrupt { answer, .. }
+        | Op::Work { answer, .. }
+        | Op::Candidates { answer, .. } => drop(answer.send(Err(error.clone()))),
         Op::Stop => {}
     }
 }

@@ -18,6 +18,12 @@ use crate::view::View;
 pub(crate) fn due(view: &View<'_>, now_ms: UnixMillis, grace_ms: u64, limit: usize) -> Result<Answer, MetaError> {
     let state = view.load::<GroupState>(&view.keys.state())?.unwrap_or_default();
     let until = state.time_ms.max(now_ms).checked_sub(grace_ms).map_or(0, |horizon| horizon.saturating_add(1));
+    due_before(view, until, limit)
+}
+
+/// Like [`due`], for the manifests that are dated before `until`.
+pub(crate) fn due_before(view: &View<'_>, until: UnixMillis, limit: usize) -> Result<Answer, MetaError> {
+    let state = view.load::<GroupState>(&view.keys.state())?.unwrap_or_default();
     let mut listing = Listing { view, hashes: Vec::new(), budget: limit, steps: 0, part_steps: 0 };
     let (mut is_complete, mut previous) = (true, None);
     if until > state.garbage_from_ms {

@@ -7,11 +7,14 @@ mod apply;
 pub mod archive;
 #[cfg(test)]
 mod check;
+#[cfg(test)]
+mod churn_test;
 mod due;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
+mod garbage_state;
 mod history;
 mod list;
 mod manifest;
@@ -23,12 +26,14 @@ mod overlay;
 mod queries;
 mod read;
 mod replication;
+mod shareable;
 mod snapshot;
 mod store;
 mod stored;
 pub mod synthetic;
 #[cfg(test)]
 mod testing;
+mod usage;
 mod versions;
 mod view;
 

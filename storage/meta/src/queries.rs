@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use cairn_storage_api::meta::garbage::GarbageQuery;
 use cairn_storage_api::meta::query::{Answer, MAX_TABLE_LEN, Query, UploadState, UserTable, Wanted};
 use cairn_storage_api::meta::record::{
     Cursor, DirectoryEntry, DirectoryState, EventQueue, Feed, MAX_FEEDS, PartRecord, RepairEntry, UserRecord,
@@ -70,6 +71,7 @@ pub(crate) fn evaluate_if_cheap<'a>(
             let is_empty = matches!(ask(&Query::Statistics)?, Answer::Statistics(all) if all.queued_repairs == 0);
             is_empty.then_some(Answer::Repairs(Vec::new()))
         }
+        Query::Garbage(GarbageQuery::State { ref manifests }) if manifests.is_empty() => Some(ask(query)?),
         _ => query.is_point().then(|| ask(query)).transpose()?,
     })
 }
@@ -216,6 +218,7 @@ fn directory_list(
 fn evaluate_bucket_query(view: &View<'_>, query: &Query) -> Result<Answer, MetaError> {
     match query {
         Query::Bucket { bucket } => Ok(Answer::Bucket(view.bucket(*bucket)?)),
+        Query::SpaceUsage => Ok(Answer::SpaceUsage(Box::new(crate::usage::measure(view)?))),
         Query::BucketSettings { bucket } => bucket_settings(view, *bucket),
         Query::Object { bucket, key, which, wanted, limit } => {
             let Some(settings) = view.cached_settings(*bucket)? else {
@@ -234,6 +237,10 @@ fn evaluate_bucket_query(view: &View<'_>, query: &Query) -> Result<Answer, MetaE
             versions::list(view, &rules, *after)
         }
         Query::Chunks { manifest, offset, limit } => read::chunks(view, *manifest, *offset, bounded(*limit)),
+        Query::Shareable { manifest, range } => {
+            let found = crate::shareable::find(view, &view.keys, *manifest, range)?;
+            Ok(Answer::Shareable(found.map(|(found, _)| Box::new(found))))
+        }
         Query::ObjectParts { bucket, key, which, after, limit } => {
             read::object_parts(view, (*bucket, key), *which, *after, bounded(*limit))
         }
@@ -290,6 +297,10 @@ fn evaluate_bucket_query(view: &View<'_>, query: &Query) -> Result<Answer, MetaE
         Query::Replication(query) => crate::replication::evaluate(view, query),
         Query::Needed { hashes } => crate::needed::needed(view, hashes),
         Query::DueGarbage { now_ms, grace_ms, limit } => crate::due::due(view, *now_ms, *grace_ms, bounded(*limit)),
+        Query::Garbage(GarbageQuery::Due { before_ms, limit }) => {
+            crate::due::due_before(view, *before_ms, bounded(*limit))
+        }
+        Query::Garbage(GarbageQuery::State { manifests }) => crate::garbage_state::evaluate(view, manifests),
         Query::References { after, limit } => references(view, after.as_ref(), bounded(*limit)),
         Query::Referrers { hashes, limit } => referrers(view, hashes, bounded(*limit)),
         Query::Repairs { limit } => repairs(view, bounded(*limit)),

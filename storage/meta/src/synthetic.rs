@@ -77,6 +77,7 @@ impl Load {
             acknowledged: vec![0b111; 8],
             homes: vec![0b111; 8],
             oldest_touch_age_ms: 0,
+            round: 0,
         };
         self.write(self.object_key(place), 64 << 20, id, body)
     }

@@ -14,9 +14,9 @@ use cairn_storage_api::meta::commands::Progress;
 use cairn_storage_api::meta::{Command, Rejection, commands, queries};
 use cairn_storage_base::types::{Grace, GroupId, now_ms};
 
-use crate::World;
 use crate::hints::Hints;
 use crate::pressure::grace;
+use crate::{World, early};
 
 /// How many chunk references or other database records one garbage collection command removes.
 const STEP: u32 = 1000;
@@ -31,7 +31,7 @@ type Response = Result<Result<Progress, Rejection>, ServiceError>;
 
 pub async fn run(world: Arc<dyn World>) {
     let hints = Hints::default();
-    tokio::join!(collect_groups(world.clone(), &hints), hints.retry(&*world));
+    tokio::join!(collect_groups(world.clone(), &hints), early::lead(&*world, &hints), hints.retry(&*world));
 }
 
 async fn collect_groups(world: Arc<dyn World>, hints: &Hints) {
@@ -97,6 +97,7 @@ pub(crate) async fn collect_step(world: &dyn World, hints: &Hints, group: GroupI
     if !client.map().layout.uses_ranges() {
         return client.submit(group, commands::CollectGarbage { limit: STEP, grace_ms }).await;
     }
+    let _collecting = hints.collecting.lock().await;
     let begun = Instant::now();
     let query =
         queries::DueGarbage { now_ms: now_ms(), grace_ms: grace_ms - HINT_AHEAD_MS.min(grace_ms / 2), limit: STEP };

@@ -11,6 +11,7 @@ use cairn_storage_api::client::blocks::BLOCK_LEN;
 use cairn_storage_api::client::{
     Client, CommandResult, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
 };
+use cairn_storage_api::meta::garbage::{GarbageCommand, GarbageQuery, GarbageState};
 use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
 use cairn_storage_api::status::{
@@ -60,6 +61,7 @@ pub struct Cluster {
     /// The referenced chunks that no object needs, until garbage collection removes their references.
     pub deleted: Mutex<HashSet<[u8; 32]>>,
     pub pressure: Mutex<Pressure>,
+    pub garbage: Mutex<GarbageState>,
     /// The chunks that a listing of references returns.
     pub references: Mutex<std::collections::BTreeSet<ChunkId>>,
     pub queue: Mutex<Vec<RepairEntry>>,
@@ -191,6 +193,9 @@ impl MetaService for Cluster {
             Command::FinishRepair { done } => {
                 self.queue.lock().retain(|entry| !done.contains(&(entry.hash, entry.queued_ms)));
             }
+            Command::Garbage(GarbageCommand::RequestRounds) => {
+                return ready(Ok(Ok(Outcome::Round(self.garbage.lock().rounds.current)))).boxed();
+            }
             Command::CollectGarbage { .. } => {
                 let deleted = std::mem::take(&mut *self.deleted.lock());
                 self.referenced.lock().retain(|hash| !deleted.contains(hash));
@@ -215,6 +220,7 @@ impl MetaService for Cluster {
                 Answer::Referenced(hashes.iter().map(|hash| known.contains(hash) && !deleted.contains(hash)).collect())
             }
             Query::DueGarbage { limit, .. } => Answer::DueGarbage { hashes: deleted.iter().copied().collect(), limit },
+            Query::Garbage(GarbageQuery::State { .. }) => Answer::Garbage(Box::new(self.garbage.lock().clone())),
             Query::Pressure => Answer::Pressure(*self.pressure.lock()),
             Query::References { after, limit } => {
                 let listed = self.references.lock();

@@ -27,6 +27,9 @@ const CONCURRENT_DISKS: usize = 16;
 pub struct Hints {
     pending: Mutex<Pending>,
     has_pending: Notify,
+    /// Held from listing the due chunks until their references are removed. Otherwise one command could remove what was
+    /// listed for another, which would go on to chunks without hints.
+    pub collecting: tokio::sync::Mutex<()>,
 }
 
 /// The undelivered hints of each disk. No set is empty.

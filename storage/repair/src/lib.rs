@@ -6,6 +6,7 @@
 
 pub mod buckets;
 mod collect;
+mod early;
 mod expire;
 #[cfg(test)]
 mod fake;
@@ -32,6 +33,7 @@ use std::sync::Arc;
 use cairn_storage_base::supervisor::tasks;
 use tokio_util::sync::CancellationToken;
 
+pub use early::sweep_early;
 pub use options::RepairOptions;
 pub use pace::Pace;
 pub use pressure::fetch_grace;
@@ -41,8 +43,8 @@ pub use scrub::{Scrub, scrub_disk};
 pub use walk::walk_disk;
 pub use world::World;
 
-/// Starts the per-node tasks. The per-disk tasks are [`scrub_disk`], and [`maintain_ranges`] or, under rendezvous
-/// hashing, [`walk_disk`].
+/// Starts the per-node tasks. The per-disk tasks are [`scrub_disk`], [`sweep_early`], and [`maintain_ranges`] or, under
+/// rendezvous hashing, [`walk_disk`].
 pub fn start(world: &Arc<dyn World>, options: &RepairOptions, stop: &CancellationToken) {
     let state = || (world.clone(), options.clone());
     for task in [

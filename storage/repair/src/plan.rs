@@ -37,6 +37,8 @@ pub enum Verdict {
 /// No node therefore needs to be up to date: a disk that was absent, or a node with a stale map or pressure state,
 /// queries the group first. This assumes that meanwhile the disk's clock does not jump ahead, nor the leader's back.
 ///
+/// Early collection does not use the marks, and has [its own argument](cairn_storage_api::meta::garbage).
+///
 /// [`Grace::FLOOR`]: cairn_storage_base::types::Grace::FLOOR
 pub fn gc_verdict(info: &ChunkInfo, referenced: bool, now: UnixMillis, grace_ms: u64) -> Verdict {
     match (referenced, info.condemned_ms) {

@@ -13,6 +13,9 @@ use rocksdb::{Cache, DB, Options};
 
 use super::*;
 
+#[path = "plan_rounds_test.rs"]
+mod rounds;
+
 const BUCKET: BucketId = BucketId(7);
 const HASH: [u8; 32] = [9; 32];
 const GRACES: [u64; 4] = [60_000, 300_000, 3_600_000, 24 * 3_600_000];
@@ -84,6 +87,7 @@ fn worst_race(before_sending: Step, send: Step, in_transit: Step) -> [Step; 10] 
 struct Model {
     store: GroupStore,
     index: u64,
+    log: Vec<(u64, Batch)>,
     now: UnixMillis,
     /// The chunk's state on the disk.
     info: Option<ChunkInfo>,
@@ -109,6 +113,7 @@ impl Model {
         let mut model = Model {
             store,
             index: 0,
+            log: Vec::new(),
             now,
             info: None,
             touched_ms: now,
@@ -142,6 +147,7 @@ impl Model {
             stamped_ms: self.now,
             envelopes: vec![Envelope { operation, command, judged: Vec::new(), author: None }],
         };
+        self.log.push((self.index, batch.clone()));
         let results = self.store.apply(&[(self.index, batch)], b"marker").unwrap();
         results[0][0].clone()
     }
@@ -154,6 +160,7 @@ impl Model {
             acknowledged: vec![1],
             homes: vec![1],
             oldest_touch_age_ms: self.now - self.touched_ms,
+            round: 0,
         };
         cairn_storage_testing::fixtures::put(BUCKET, "k", 5, body)
     }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub struct WalkProgress {
     status: Mutex<WalkStatus>,
+    early_sweep: Mutex<Requested>,
 }
 
 impl WalkProgress {
@@ -19,6 +20,32 @@ impl WalkProgress {
     /// Returns the scan's status, for a disk that holds `chunks` chunks.
     pub fn status(&self, chunks: u64) -> WalkStatus {
         WalkStatus { chunks, ..self.status.lock().clone() }
+    }
+
+    /// Requests that the unreferenced pieces which the disk knows of are deleted without the grace time.
+    pub fn request_early_sweep(&self) {
+        *self.early_sweep.lock() = Requested::Waiting;
+    }
+
+    /// Returns the state of the latest [`Self::request_early_sweep`].
+    pub fn early_sweep(&self) -> Requested {
+        *self.early_sweep.lock()
+    }
+
+    /// Changes that state if it is `from`, and returns whether it was.
+    pub(crate) fn change_early_sweep(&self, from: Requested, to: Requested) -> bool {
+        let mut state = self.early_sweep.lock();
+        let is_expected = *state == from;
+        if is_expected {
+            *state = to;
+        }
+        is_expected
+    }
+
+    /// Records that a piece which was marked as garbage has been deleted early.
+    pub(crate) fn unmark(&self, bytes: u64) {
+        let mut status = self.status.lock();
+        status.condemned_bytes = status.condemned_bytes.saturating_sub(bytes);
     }
 
     pub(crate) fn is_requested(&self) -> bool {

@@ -2,6 +2,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_storage_base::runtime;
+use cairn_storage_base::types::DiskState;
 use cairn_storage_chunk as chunk;
 
 use super::*;
@@ -145,4 +146,19 @@ async fn a_move_reports_a_copy_that_its_new_disk_cannot_read() {
     let epoch = setup.world.client().map().epoch;
     assert!(!setup.walk.hand_over(chunk, &[disk_id(2)], epoch).await);
     assert_eq!(*setup.world.cluster.damaged.lock(), [chunk.hash]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_third_copy_is_not_handed_over_while_a_disk_is_out() {
+    for (state, is_handed_over) in [(DiskState::Out, false), (DiskState::Removed, true)] {
+        let mut setup = setup(4);
+        let chunk = setup.put(1, b"in use").await;
+        setup.world.change_map(|map| (map.disks[0].state, map.disks[3].state) = (DiskState::Draining, state));
+        setup.world.store(2, chunk, "in use");
+        setup.world.store(3, chunk, "in use");
+        // Only a handover reads this copy, and reports it.
+        setup.world.disk(disk_id(2)).unreadable.lock().insert(chunk);
+        setup.walk.check_placement(GroupId(1), vec![(chunk, false)]).await.unwrap();
+        assert_eq!(setup.world.cluster.damaged.lock().contains(&chunk.hash), is_handed_over, "{state:?}");
+    }
 }

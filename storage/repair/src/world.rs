@@ -25,6 +25,11 @@ pub trait World: Send + Sync + 'static {
         self.has_room(id, len)
     }
 
+    /// Returns the free bytes below which a disk of `capacity` bytes refuses new data.
+    fn reserve(&self, _capacity: u64) -> u64 {
+        0
+    }
+
     /// Deletes a chunk from a local disk to which it is no longer assigned, after all its assigned disks have confirmed
     /// their copies under the cluster map of `epoch`. Returns whether the chunk was deleted.
     fn release(&self, disk: DiskId, chunk: ChunkId, epoch: Epoch) -> BoxFuture<'_, Result<bool, DiskError>>;
@@ -35,6 +40,11 @@ pub trait World: Send + Sync + 'static {
 
     /// Whether a replica in this process leads the Raft group. Tasks that run once per group run on its leader.
     fn leads(&self, group: GroupId) -> bool;
+
+    /// Whether this process leads the Raft group, and knows that every voter has stored its log up to `index`.
+    fn is_stored_by_all_voters(&self, _group: GroupId, _index: u64) -> bool {
+        false
+    }
 
     /// Returns this node's cached copy of the space pressure (whether a disk is nearly full) that the root group last
     /// reported.

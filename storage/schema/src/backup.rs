@@ -6,12 +6,14 @@ use super::{Cf, Key, Keys, Table};
 
 /// The tables that describe one cluster's disks, logs, clocks and clients rather than its contents. The garbage queue
 /// is among them, because a backup omits the manifests in it.
-const LOCAL: [Table; 15] = [
+const LOCAL: [Table; 17] = [
     Table::Pointer,
     Table::State,
     Table::Marker,
     Table::Level,
     Table::Garbage,
+    Table::Rounds,
+    Table::ReadHold,
     Table::Repair,
     Table::RepairOrder,
     Table::Map,

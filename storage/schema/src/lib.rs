@@ -403,6 +403,14 @@ impl Keys {
         self.times(Table::Garbage, from, to)
     }
 
+    pub fn rounds(&self) -> Key {
+        self.general(Table::Rounds, &[])
+    }
+
+    pub fn read_hold(&self, manifest: ManifestId) -> Key {
+        self.general(Table::ReadHold, &[&manifest.0])
+    }
+
     pub fn repair(&self, hash: &[u8; 32]) -> Key {
         self.general(Table::Repair, &[hash])
     }

@@ -28,6 +28,8 @@ pub enum Table {
     UploadUser = 0x26,
     UserUploadCount = 0x27,
     Garbage = 0x30,
+    Rounds = 0x31,
+    ReadHold = 0x32,
     Repair = 0x38,
     RepairOrder = 0x39,
     Map = 0x40,

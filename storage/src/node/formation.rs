@@ -171,6 +171,7 @@ fn is_maintenance(command: &Command) -> bool {
             | Command::SetLevel { .. }
             | Command::SetGrace { .. }
             | Command::CollectGarbage { .. }
+            | Command::Garbage(_)
             | Command::QueueRepair { .. }
             | Command::FinishRepair { .. }
             | Command::Share { .. }

@@ -83,6 +83,7 @@ pub(super) async fn put_on(
         acknowledged: vec![acknowledged],
         homes: vec![(1 << disks.len()) - 1],
         oldest_touch_age_ms: 0,
+        round: 0,
     };
     let command = cairn_storage_testing::fixtures::put(bucket, key, data.len() as u64, body);
     client.command(GROUP, command).await.unwrap().unwrap();

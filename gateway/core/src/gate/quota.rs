@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::limits::check_new_labels;
+use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::record::Amount;
 use cairn_storage_api::meta::{Command, Outcome, Rejection};
 use cairn_storage_base::types::{BucketId, OperationId};
@@ -25,7 +26,7 @@ const WIDEN_TIMEOUT: Duration = Duration::from_secs(10);
 impl Access {
     /// Sends a command that was authorized against `found` and, optionally, a source bucket at the given settings
     /// epoch. If the metadata group's share of the owner's quota is too small, enlarges the share and retries, so it
-    /// never returns `Rejection::ShareExceeded`.
+    /// never returns `Rejection::ShareExceeded`. On full disks it waits for garbage collection.
     pub(super) async fn send_within_quota(
         &self,
         found: &Bucket,
@@ -37,10 +38,20 @@ impl Access {
         // If the group did not know the bucket, use a value that matches no epoch.
         let own = (entry.id, found.epoch.unwrap_or(u64::MAX));
         for attempt in 0..MAX_TRIES {
-            let judged = std::iter::once(own).chain(source).collect();
             // Create the id before the command reads its chunks' age, so that a process pause ages one or the other.
             let operation = OperationId::new();
-            let growth = match self.send(found, judged, operation, command().and_then(check_new_labels)?).await? {
+            let mut full_since = None;
+            let response = loop {
+                let judged = std::iter::once(own).chain(source).collect();
+                let command = command().and_then(check_new_labels)?;
+                let grows = command.grows();
+                match self.send(found, judged, operation, command).await {
+                    Err(ServiceError::Full) if grows => {}
+                    response => break response?,
+                }
+                self.gateway().data().wait_for_space(&mut full_since).await?;
+            };
+            let growth = match response {
                 Err(Rejection::ShareExceeded(objects, bytes)) => Amount { objects, bytes },
                 result => return Ok(result),
             };

@@ -13,6 +13,7 @@ use cairn_storage_api::client::{
     Client, CommandResult, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError,
 };
 use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_api::meta::garbage::GarbageState;
 use cairn_storage_api::meta::record::ChunkSpan;
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
 use cairn_storage_api::status::Overview;
@@ -41,6 +42,7 @@ pub(crate) struct Fake {
     /// The map that the next refresh fetches.
     pub newer_map: Mutex<Option<Arc<ClusterMap>>>,
     pub queries: AtomicUsize,
+    pub garbage: Mutex<GarbageState>,
     pub traffic: Arc<Traffic>,
 }
 
@@ -76,6 +78,7 @@ pub(super) struct Faults {
     pub busy_puts: usize,
     pub put_delay: Duration,
     pub get_delay: Duration,
+    pub touch_delay: Duration,
 }
 
 /// Longer than any test waits.
@@ -108,6 +111,7 @@ impl Fake {
             commands: Mutex::default(),
             manifests: Mutex::default(),
             newer_map: Mutex::default(),
+            garbage: Mutex::default(),
             queries: AtomicUsize::new(0),
             traffic,
         })
@@ -230,6 +234,9 @@ impl MetaService for Fake {
 
     fn query(&self, _: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
         self.queries.fetch_add(1, Ordering::Relaxed);
+        if let Query::Garbage(_) = query {
+            return std::future::ready(Ok(Answer::Garbage(Box::new(self.garbage.lock().clone())))).boxed();
+        }
         let Query::Chunks { manifest, offset, limit } = query else {
             return async { Err(ServiceError::Unavailable) }.boxed();
         };
@@ -299,7 +306,7 @@ impl DiskService for FakeDisk {
         let chunks = self.chunks.lock();
         self.touched.lock().extend(&ids);
         let there = ids.iter().map(|id| chunks.contains_key(id)).collect();
-        async { Ok(there) }.boxed()
+        tokio::time::sleep(self.faults.lock().touch_delay).map(|()| Ok(there)).boxed()
     }
 }
 

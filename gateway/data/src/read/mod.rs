@@ -41,6 +41,7 @@ pub(crate) use self::stream::ChunkStream;
 use self::window::ReadHistory;
 use crate::cipher::{DataKey, PLAINTEXT_PER_SEGMENT, SEGMENT, sealed_len};
 use crate::error::ReadError;
+use crate::protection::Protector;
 use crate::recent::RecentChunks;
 use crate::repair_reports::RepairReporter;
 use crate::response_budget::ResponseBudget;
@@ -75,6 +76,7 @@ pub(crate) struct Reader {
     place: PlacementFn,
     settings: DataSettings,
     notes: RepairReporter,
+    protector: Arc<Protector>,
     budget: Arc<ResponseBudget>,
     sweeper: Arc<Sweeper>,
     /// Each stream holds a clone, which counts them.
@@ -91,7 +93,13 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(client: Client, place: PlacementFn, settings: DataSettings, budget: Arc<ResponseBudget>) -> Self {
+    pub(super) fn new(
+        client: Client,
+        place: PlacementFn,
+        settings: DataSettings,
+        budget: Arc<ResponseBudget>,
+        protector: Arc<Protector>,
+    ) -> Self {
         Self {
             notes: RepairReporter::new(client.clone()),
             sweeper: Sweeper::new(budget.clone()),
@@ -107,6 +115,7 @@ impl Reader {
             place,
             settings,
             budget,
+            protector,
         }
     }
 

@@ -28,6 +28,7 @@ use super::{LastForm, Reader, Unit};
 use crate::cipher::{DataKey, PLAINTEXT_PER_SEGMENT};
 use crate::compression::FRAME;
 use crate::error::ReadError;
+use crate::protection::{Protection, Transfer};
 use crate::read_plan::ReadPlan;
 use crate::response_budget::{Pace, Permit, ResponseReservation, attach};
 
@@ -66,6 +67,8 @@ pub(crate) struct ChunkStream {
     compressed: Option<(u64, Arc<CompressedChunk>)>,
     /// A clone of [`Reader::streams`].
     streams: Arc<()>,
+    /// Set from the first read on.
+    protection: Option<Protection>,
 }
 
 /// The frames of one stream that its consumer has not dropped.
@@ -103,6 +106,7 @@ impl ChunkStream {
             last_form: Arc::default(),
             compressed: None,
             streams: reader.streams.clone(),
+            protection: None,
             reader,
         }
     }
@@ -111,6 +115,9 @@ impl ChunkStream {
     async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
         if self.position == self.end {
             return Ok(None);
+        }
+        if self.protection.is_none() {
+            self.protection = Some(self.reader.protector.protect(self.group, Transfer::Download(self.manifest)));
         }
         if let Some((len, since)) = self.last_frame.take() {
             self.window.note_consumed(len, since.elapsed());

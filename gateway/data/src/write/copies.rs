@@ -14,7 +14,7 @@ use super::puts::{POLL, Puts};
 use crate::quorum::{Durability, Quorum};
 
 /// Timeout for a write to a disk that is not reported as up.
-const DOWN_DISK_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const DOWN_DISK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of writing one chunk to several disks in parallel.
 pub(super) struct FanOut {

@@ -32,12 +32,14 @@ use self::copies::FanOut;
 use self::naming::{Piece, Placed, name_disks};
 use self::puts::Puts;
 use self::stragglers::Stragglers;
-use self::touch::Sought;
+pub(crate) use self::touch::Sought;
 use crate::pool::{BLOCK, Reservation};
 use crate::quorum::Durability;
+use crate::rounds::KnownRounds;
 use crate::settings::{DataSettings, PlacementFn};
 use crate::since::Since;
 use crate::slow_disks::SlowDisks;
+use crate::space_wait::SpaceWait;
 
 /// The most bytes of chunks that are written at once, apart from background writes. The upload pool can hold far more,
 /// but a node refuses a chunk that has waited a few seconds for its memory, so the rest queues here.
@@ -63,6 +65,8 @@ pub(crate) struct Writer {
     /// How long a chunk waits for its last pieces when the memory budget `background` is used up.
     max_wait: Duration,
     stragglers: Arc<Mutex<Stragglers>>,
+    pub(crate) rounds: Arc<KnownRounds>,
+    pub(crate) space: Arc<SpaceWait>,
 }
 
 /// A chunk that a quorum of disks has fsynced.
@@ -80,6 +84,8 @@ pub(crate) struct Written {
     /// The pieces that disks have acknowledged. Grows while more are in flight.
     stored: Arc<Mutex<Vec<Piece>>>,
     began: Since,
+    /// A round of early garbage collection that had begun before the chunk was written.
+    round: u64,
     rest: Option<JoinHandle<()>>,
     /// The disks that had a write in flight when the quorum was reached.
     pending: Vec<DiskId>,
@@ -94,7 +100,7 @@ impl Written {
         self
     }
 
-    fn sought(&self) -> Sought {
+    pub(crate) fn sought(&self) -> Sought {
         Sought { id: self.id, len: self.stored_len, recorded: self.stored.lock().clone() }
     }
 
@@ -151,7 +157,10 @@ impl Rest {
 
 impl Writer {
     pub(super) fn new(client: Client, place: PlacementFn, settings: &DataSettings) -> Self {
+        let rounds = Arc::new(KnownRounds::new(client.clone()));
         Self {
+            space: Arc::new(SpaceWait::new(client.clone(), rounds.clone())),
+            rounds,
             client,
             place,
             timeout: settings.disk_timeout,
@@ -177,8 +186,8 @@ impl Writer {
     }
 
     /// Stores the chunk made of `data`, which holds `len` bytes of the body. Without memory for its `parity`, it is
-    /// stored as copies. Fails with `StorageFull` if disks are full, `SlowDown` if they are busy, and
-    /// `ServiceUnavailable` if too few are available.
+    /// stored as copies. Fails with `StorageFull` if disks are full, `SlowDown` if they are busy or garbage collection
+    /// takes too long to free them, and `ServiceUnavailable` if too few are available.
     pub(super) async fn write(
         &self,
         id: ChunkId,
@@ -190,8 +199,8 @@ impl Writer {
         let _timer = Timer::start(Phase::Chunks);
         let queued = self.in_flight.acquire(stored_len, Size::of(stored_len.into()), stored_len as usize);
         let _permit = timeout(self.queue_timeout, queued).await.ok().flatten().ok_or(Code::SlowDown)?;
-        let (began, mut map) = (Since::now(), self.client.map());
-        let started = Instant::now();
+        let (began, round, mut map) = (Since::now(), self.rounds.of(id.group).current, self.client.map());
+        let mut started = Instant::now();
         let mut coded = None;
         if let (Form::Shards(scheme), Some(parity)) = (map.layout.form_for(stored_len), parity) {
             let puts = Box::pin(self.write_shards(&map, (id, &data, stored_len), scheme, parity)).await;
@@ -209,13 +218,22 @@ impl Writer {
             let held = held.min(scheme.width() as u32 * payload);
             (form, naming::assigned(&map, self.place, &id, form), puts.stored.clone(), held, Rest::Shards(puts))
         } else {
-            if map.copies() == 0 {
-                return Err(Code::ServiceUnavailable.into());
-            }
-            let order = (self.place)(&id, &map);
-            let homes = order.iter().take(map.copies()).copied().collect();
-            let mut fan = FanOut::new(self.clone(), map.clone(), order, id, data);
-            fan.reach_quorum().await?;
+            let mut full_since = None;
+            let (homes, fan) = loop {
+                if map.copies() == 0 {
+                    return Err(Code::ServiceUnavailable.into());
+                }
+                let order = (self.place)(&id, &map);
+                let homes = order.iter().take(map.copies()).copied().collect();
+                let mut fan = FanOut::new(self.clone(), map.clone(), order, id, data.clone());
+                match fan.reach_quorum().await {
+                    Ok(()) => break (homes, fan),
+                    Err(error) if error.code == Code::StorageFull => self.space.wait(&mut full_since).await?,
+                    Err(error) => return Err(error),
+                }
+                (map, started) = (self.client.map(), Instant::now());
+            };
+            drop(data);
             (Form::Copies, homes, fan.puts.stored.clone(), len, Rest::Copies(Box::new(fan)))
         };
         metrics::counter!("cairn_chunks_written_total").increment(1);
@@ -223,7 +241,20 @@ impl Writer {
         let pending = rest.pending().to_vec();
         let rest = self.complete(rest, held).await;
         let (entry, intended) = (ChunkEntry::new(id.hash, len), map.layout.form_for(stored_len));
-        Ok(Written { id, entry, stored_len, form, intended, homes, epoch: map.epoch, stored, began, rest, pending })
+        Ok(Written {
+            id,
+            entry,
+            stored_len,
+            form,
+            intended,
+            homes,
+            epoch: map.epoch,
+            stored,
+            began,
+            round,
+            rest,
+            pending,
+        })
     }
 
     /// Writes the pieces of a chunk beyond its quorum, which hold `bytes` of memory, in a background task as soon as the
@@ -287,6 +318,7 @@ impl Writer {
         let chunks_age_ms = chunks.iter().map(|chunk| chunk.began.age_ms()).max().unwrap_or(0);
         let body = NewBody::Chunks {
             id: ManifestId::ascending(now_ms()),
+            round: chunks.iter().map(|chunk| chunk.round).min().unwrap_or(0),
             chunks: chunks.into_iter().map(|chunk| chunk.entry).collect(),
             disks,
             acknowledged,

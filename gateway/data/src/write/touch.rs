@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
@@ -12,6 +13,7 @@ use futures::stream::StreamExt;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::copies::DOWN_DISK_TIMEOUT;
 use super::naming::{self, MAX_NAMED_DISKS, Piece, Placed, name_disks};
 use super::{Writer, Written};
 use crate::cipher::sealed_len;
@@ -24,8 +26,12 @@ const TOUCH_BATCH: usize = 1_024;
 /// Maximum number of disks that are asked concurrently.
 const CONCURRENT_TOUCHES: usize = 32;
 
+/// How long a commit waits for further disks once all its chunks have a quorum. It must follow within two rounds.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(2);
+
 /// A chunk whose pieces are to be touched.
-pub(super) struct Sought {
+#[derive(Clone)]
+pub(crate) struct Sought {
     pub(super) id: ChunkId,
     /// The chunk's stored length, or an upper bound of it.
     pub(super) len: u32,
@@ -110,19 +116,33 @@ impl Writer {
     /// at commit still counts from when they were written.
     pub(crate) fn keep<'a>(&self, chunks: impl Iterator<Item = &'a Written>) -> JoinHandle<()> {
         let (writer, chunks): (_, Vec<Sought>) = (self.clone(), chunks.map(Written::sought).collect());
-        tokio::spawn(async move {
-            let map = writer.client.map();
-            let batches = by_disk(chunks.iter().map(|chunk| chunk.likely(&map)).enumerate());
-            writer.touch_all(&map, batches.into_iter(), &mut Touched::new(chunks.len())).await;
-        })
+        tokio::spawn(async move { writer.touch_likely(&chunks).await })
     }
 
-    /// Touches a body's chunks, and updates their disks and age; see `DataPath::retouch`.
+    /// Touches the pieces of `chunks` on the disks that probably have them.
+    pub(crate) async fn touch_likely(&self, chunks: &[Sought]) {
+        let map = self.client.map();
+        let batches = by_disk(chunks.iter().map(|chunk| chunk.likely(&map)).enumerate());
+        self.touch_all(&map, batches.into_iter(), &mut Touched::new(chunks.len()), None).await;
+    }
+
+    /// Touches a body's chunks, and updates their disks, age and round; see `DataPath::retouch`.
     pub(crate) async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<Since, S3Error> {
-        let NewBody::Chunks { chunks, disks, acknowledged, homes, oldest_touch_age_ms, .. } = body else {
+        let sought = self.chunks_of(group, body);
+        let NewBody::Chunks { disks, acknowledged, homes, oldest_touch_age_ms, round, .. } = body else {
             return Ok(Since::now());
         };
-        let (began, map) = (Since::now(), self.client.map());
+        metrics::counter!("cairn_gc_retouches_total").increment(1);
+        // Both must be read before the touches.
+        let (current, began) = (self.rounds.fetch(group, Vec::new()).await?.rounds.current, Since::now());
+        (*disks, *acknowledged, *homes) = name_disks(&self.find_and_touch(self.client.map(), &sought).await?);
+        (*oldest_touch_age_ms, *round) = (0, current);
+        Ok(began)
+    }
+
+    pub(crate) fn chunks_of(&self, group: GroupId, body: &NewBody) -> Vec<Sought> {
+        let NewBody::Chunks { chunks, disks, acknowledged, .. } = body else { return Vec::new() };
+        let map = self.client.map();
         let mut sought = Vec::with_capacity(chunks.len());
         for (at, chunk) in chunks.iter().enumerate() {
             let (id, bits) = (ChunkId { group, hash: chunk.hash }, acknowledged.get(at).copied().unwrap_or(0));
@@ -133,9 +153,7 @@ impl Writer {
             let len = chunk.compressed_len.map_or(sealed, u32::from);
             sought.push(Sought { id, len, recorded: holders.map(|disk| (disk, id)).collect() });
         }
-        (*disks, *acknowledged, *homes) = name_disks(&self.find_and_touch(map, &sought).await?);
-        *oldest_touch_age_ms = 0;
-        Ok(began)
+        sought
     }
 
     /// Touches a quorum of each chunk's pieces in some form, and returns their disks. Tries the likely disks first, then
@@ -147,13 +165,13 @@ impl Writer {
     ) -> Result<Vec<Placed>, S3Error> {
         let mut touched = Touched::new(chunks.len());
         let batches = by_disk(chunks.iter().map(|chunk| chunk.likely(&map)).enumerate());
-        self.touch_all(&map, batches.into_iter(), &mut touched).await;
+        self.touch_all(&map, batches.into_iter(), &mut touched, Some(chunks)).await;
         let mut lacking = touched.lacking(&map, chunks);
         if !lacking.is_empty() && map.layout.uses_ranges() {
             // The map may be stale, or conversion may have stored and released pieces between two of the touches.
             map = timeout(self.timeout, self.client.refreshed_map()).await.unwrap_or(map);
             let batches = by_disk(lacking.iter().map(|at| (*at, chunks[*at].likely(&map))));
-            self.touch_all(&map, batches.into_iter(), &mut touched).await;
+            self.touch_all(&map, batches.into_iter(), &mut touched, Some(chunks)).await;
             lacking = touched.lacking(&map, chunks);
         }
         let mut batch = Batch::new();
@@ -161,7 +179,8 @@ impl Writer {
             batch.extend(chunks[at].all_pieces(&map).into_iter().map(|id| (at, id)));
         }
         let disks: Vec<DiskId> = map.disks.iter().map(|disk| disk.id).collect();
-        self.touch_all(&map, disks.into_iter().map(move |disk| (disk, batch.clone())), &mut touched).await;
+        self.touch_all(&map, disks.into_iter().map(move |disk| (disk, batch.clone())), &mut touched, Some(chunks))
+            .await;
 
         let mut placed = Vec::with_capacity(chunks.len());
         for (chunk, pieces) in chunks.iter().zip(&touched.pieces) {
@@ -175,12 +194,13 @@ impl Writer {
         Ok(placed)
     }
 
-    /// Touches pieces on their disks, and records the results.
+    /// Touches pieces on their disks, and records the results. Leaves out slow disks if all `needed` chunks have a quorum.
     async fn touch_all(
         &self,
         map: &ClusterMap,
         mut batches: impl Iterator<Item = (DiskId, Batch)>,
         touched: &mut Touched,
+        needed: Option<&[Sought]>,
     ) {
         let mut calls = futures::stream::FuturesUnordered::new();
         loop {
@@ -191,7 +211,11 @@ impl Writer {
                     calls.push(async move { (disk, self.touch(disk, &batch).await, batch) });
                 }
             }
-            let Some((disk, there, batch)) = calls.next().await else { return };
+            let (disk, there, batch) = match timeout(STRAGGLER_WAIT, calls.next()).await {
+                Ok(Some(response)) => response,
+                Err(_) if needed.is_none_or(|chunks| !touched.lacking(map, chunks).is_empty()) => continue,
+                Ok(None) | Err(_) => return,
+            };
             if there.len() < batch.len() {
                 touched.failed.insert(disk);
             }
@@ -207,10 +231,11 @@ impl Writer {
     async fn touch(&self, disk: DiskId, pieces: &[(usize, ChunkId)]) -> Vec<bool> {
         let mut there = Vec::with_capacity(pieces.len());
         let Some(service) = self.client.disk(disk) else { return there };
+        let limit = if self.client.is_up(disk) { self.timeout } else { self.timeout.min(DOWN_DISK_TIMEOUT) };
         for batch in pieces.chunks(TOUCH_BATCH) {
             let ids = batch.iter().map(|(_, id)| *id).collect();
             let _timer = Timer::disk(disk);
-            match timeout(self.timeout, service.touch(ids)).await {
+            match timeout(limit, service.touch(ids)).await {
                 Ok(Ok(response)) if response.len() == batch.len() => there.extend(response),
                 _ => break,
             }

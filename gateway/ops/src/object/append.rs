@@ -105,8 +105,8 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
 
     let data = group::data_path(&access);
     let stored = data.store(opened.group, intake).await?;
-    // Parts must be in chunks, so move an inline body there. These chunks are written last, so their protection from
-    // garbage collection cannot expire before that of the request body.
+    let _protection = data.protect(opened.group, &stored.body);
+    // Parts must be in chunks, so move an inline body there.
     let moved = match object.bytes {
         WantedBytes::Inline { bytes, .. } if matches!(record.body, Kept::Inline(_)) => {
             let length = bytes.len() as u64;
@@ -116,6 +116,7 @@ pub async fn handle(mut access: Access, request: Request) -> Reply {
         }
         _ => None,
     };
+    let _moved_protection = moved.as_ref().and_then(|moved| data.protect(opened.group, &moved.body));
     let etag = ETag { md5: joined(&record.etag, &stored.md5), parts: Some(count + 1) };
     let whole = whole_checksum(&record, stored.checksum.as_ref(), stored.size);
     let kept = |checksum: Option<&Checksum>| sse::kept_checksum(key.as_ref(), checksum);

@@ -21,6 +21,8 @@ use cairn_storage_api::meta::record::{
 use cairn_storage_api::meta::{Command, Outcome, Rejection, TypedCommand, queries};
 use cairn_storage_base::request_context::note_failure;
 use cairn_storage_base::types::{BucketId, GroupId, UploadId, now_ms};
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt};
 use http::HeaderMap;
 
 use super::response::no_such_part;
@@ -33,6 +35,8 @@ const FIRST_SPANS: u32 = 64;
 /// Maximum attempts to commit an object or part. A commit is retried if its chunks' protection from garbage collection
 /// had to be renewed, or if its bucket was recreated.
 const MAX_TRIES: usize = 4;
+/// How many bodies of one command are touched concurrently.
+const CONCURRENT_RETOUCHES: usize = 32;
 
 /// Fetches the requested version and the location of the `wanted` bytes. A missing version is `NoSuchKey` or
 /// `NoSuchVersion`, or `AccessDenied` if the caller may not list the bucket. A delete marker requested by id is
@@ -239,29 +243,58 @@ async fn replaced(access: &Access, part: Option<(UploadId, u16)>) -> Result<Amou
 pub async fn publish<C: TypedCommand>(
     access: &Access,
     opened: &DirectoryEntry,
-    mut body: NewBody,
-    mut since: Since,
+    body: NewBody,
+    since: Since,
     command: impl Fn(BucketId, NewBody) -> C,
 ) -> Result<Result<C::Response, Rejection>, S3Error> {
     let in_group = matches!(body, NewBody::Chunks { .. });
     let mut expected = opened.id;
+    let data = access.gateway().data();
+    let _protection = data.protect(opened.group, &body);
+    let mut retouched: Vec<(NewBody, Since)> = Vec::new();
     for _ in 0..MAX_TRIES {
         let guarded = |bucket| {
             if in_group && bucket != expected {
-                Command::Nothing
-            } else {
-                command(bucket, aged(&body, &since)).encode()
+                return Command::Nothing;
             }
+            with_bodies(command(bucket, aged(&body, &since)).encode(), &retouched)
         };
         let (entry, result) = access.submit(guarded).await?;
         match result {
             Ok(Outcome::Done) if entry.id != expected && entry.group == opened.group => expected = entry.id,
             Ok(Outcome::Done) if entry.id != expected => return Err(lost_race(None)),
-            Err(Rejection::TouchTooOld) => since = access.gateway().data().retouch(opened.group, &mut body).await?,
+            Err(Rejection::TouchTooOld) => retouched = retouch(data, opened.group, guarded(entry.id)).await?,
             result => return Ok(C::decode_applied(result)?),
         }
     }
     Err(Code::ServiceUnavailable.into())
+}
+
+/// Touches the chunks of all of the command's bodies, such as those of annotations, and returns the updated bodies.
+#[inline(never)]
+fn retouch(
+    data: &DataPath,
+    group: GroupId,
+    mut command: Command,
+) -> BoxFuture<'_, Result<Vec<(NewBody, Since)>, S3Error>> {
+    let bodies: Vec<NewBody> = command.bodies_mut().into_iter().map(|body| body.clone()).collect();
+    let touches = futures::stream::iter(bodies).map(move |mut body| async move {
+        let since = data.retouch(group, &mut body).await?;
+        Ok((body, since))
+    });
+    Box::pin(touches.buffered(CONCURRENT_RETOUCHES).try_collect())
+}
+
+/// Replaces the command's bodies with their `retouched` forms.
+fn with_bodies(mut command: Command, retouched: &[(NewBody, Since)]) -> Command {
+    if !retouched.is_empty() {
+        for (body, (new, since)) in command.bodies_mut().into_iter().zip(retouched) {
+            if matches!((&*body, new), (NewBody::Chunks { id, .. }, NewBody::Chunks { id: same, .. }) if id == same) {
+                *body = aged(new, since);
+            }
+        }
+    }
+    command
 }
 
 /// Maps a Raft group's rejection of a command to an S3 error. `key` is the object key to report in `NoSuchKey`.

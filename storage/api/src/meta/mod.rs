@@ -5,6 +5,7 @@ pub mod changes;
 pub mod command;
 pub mod commands;
 mod error;
+pub mod garbage;
 pub mod history;
 mod label;
 pub mod lifecycle;
@@ -17,6 +18,7 @@ pub mod replication;
 mod request;
 mod scope;
 pub mod undelete;
+pub mod usage;
 
 pub use command::{Batch, Command, Envelope, Outcome, Rejection, RootCommand};
 pub use error::StoreError;

@@ -20,7 +20,7 @@ use super::record::{
 };
 use super::replication::{Audit, Backlog, Destination, Entry, ReplicationAnswer, ReplicationQuery};
 use super::request::{request, requests};
-use super::{Answer, Query, lifecycle, undelete};
+use super::{Answer, Query, lifecycle, undelete, usage};
 
 type Hash = [u8; 32];
 
@@ -69,6 +69,7 @@ requests! { Query, Answer, Query, identity, Some;
     Level {} -> types::Level { Answer::Level(level) => level }
     Clock {} -> (UnixMillis, u64) { Answer::Clock { time_ms, grace_ms } => (time_ms, grace_ms) }
     Statistics {} -> GroupStatistics { Answer::Statistics(statistics) => statistics }
+    SpaceUsage {} -> usage::SpaceUsage { Answer::SpaceUsage(usage) => *usage }
     Backup {} -> BackupStatus { Answer::Backup(status) => *status }
     BackupDestinations {} -> Vec<backup::Destination> { Answer::BackupDestinations(all) => all }
 
@@ -101,6 +102,9 @@ requests! { Query, Answer, Query, identity, Some;
         Answer::Object { settings, object, marker } => Lookup { settings, object, marker }
     }
     Chunks { manifest: ManifestId, offset: u64, limit: u32 } -> Vec<ChunkSpan> { Answer::Chunks(spans) => spans }
+    Shareable { manifest: ManifestId, range: std::ops::Range<u64> } -> Option<record::Shareable> {
+        Answer::Shareable(found) => found.map(|found| *found)
+    }
     ObjectParts { bucket: BucketId, key: String, which: VersionSelector, after: u16, limit: u32 } -> Option<PartsOfObject> {
         Answer::ObjectParts { record, parts, more, total, .. } =>
             record.map(|record| PartsOfObject { record, page: Page { entries: parts, more }, total })

@@ -10,6 +10,7 @@ use cairn_storage_base::types::{
 use serde::{Deserialize, Serialize};
 
 use super::backup::{BackupStatus, Destination, ExportAnswer, ExportRequest};
+use super::garbage::{GarbageQuery, GarbageState};
 use super::history::{HistoryAnswer, HistoryQuery};
 use super::lifecycle::Bookmark;
 use super::record::{
@@ -18,6 +19,7 @@ use super::record::{
     UserRecord, UserRights, VersionRecord, VersionSelector,
 };
 use super::replication::{ReplicationAnswer, ReplicationQuery};
+use super::usage::SpaceUsage;
 
 /// The bytes of an object that a query requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -259,6 +261,15 @@ pub enum Query {
     Export(Box<ExportRequest>),
     /// The repositories of the cluster's backups, least recently used first. Root group; needs cluster level 5.
     BackupDestinations,
+    /// Needs cluster level 6.
+    Garbage(GarbageQuery),
+    /// The size of each kind of data in the group. Needs cluster level 6.
+    SpaceUsage,
+    /// `Answer::Shareable`: the chunks that a copy of these bytes can share, if any. Needs cluster level 6.
+    Shareable {
+        manifest: ManifestId,
+        range: std::ops::Range<u64>,
+    },
 }
 
 /// The fields of `Query::Object`.
@@ -436,6 +447,9 @@ pub enum Answer {
     Backup(Box<BackupStatus>),
     Export(ExportAnswer),
     BackupDestinations(Vec<Destination>),
+    Garbage(Box<GarbageState>),
+    SpaceUsage(Box<SpaceUsage>),
+    Shareable(Option<Box<super::record::Shareable>>),
 }
 
 /// A version that marks its key as deleted.

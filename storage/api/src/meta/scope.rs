@@ -29,6 +29,7 @@ impl Command {
             | Self::SetLock { bucket, key, .. } => vec![Scope::Key(*bucket, key)],
             Self::SetAnnotation(command) => vec![Scope::Key(command.bucket, &command.key)],
             Self::PutAnnotated(command) => vec![Scope::Key(command.bucket, &command.key)],
+            Self::CopyChunks(copy) => vec![Scope::Key(copy.put.bucket, &copy.put.key)],
             Self::RenameObject { bucket, source_key, key, .. } => {
                 vec![Scope::Key(*bucket, source_key), Scope::Key(*bucket, key)]
             }
@@ -57,8 +58,10 @@ impl Command {
             | Self::CreateUploadWithin { .. }
             | Self::CreateUploadBy { .. }
             | Self::PutPart { .. }
+            | Self::StorePart(_)
             | Self::AbortUpload { .. }
             | Self::CollectGarbage { .. }
+            | Self::Garbage(_)
             | Self::QueueRepair { .. }
             | Self::FinishRepair { .. }
             | Self::SetGrace { .. }

@@ -68,6 +68,10 @@ pub fn spawn_thread(name: &str, body: Box<dyn FnOnce() + Send>) -> io::Result<Th
 }
 
 impl Thread {
+    pub(crate) fn into_system(self) -> Option<std::thread::JoinHandle<()>> {
+        if let Handle::System(handle) = self.0 { Some(handle) } else { None }
+    }
+
     /// Waits for the thread to end, unless it is the caller. Fails if it panicked.
     pub fn join(self) -> std::thread::Result<()> {
         match self.0 {

@@ -125,13 +125,26 @@ impl Task<StopDisk> {
     ///
     /// # Errors
     /// The thread cannot be created.
-    pub fn spawn_thread(
+    pub fn start_thread(
         self,
         disk: String,
         body: impl FnOnce() + Send + 'static,
         stop_disk: impl FnOnce(Panicked) + Send + 'static,
     ) -> io::Result<Thread> {
         spawn_thread(self.0, Some(disk), Box::new(body), Box::new(stop_disk))
+    }
+
+    /// Like [`Self::start_thread`], and returns the standard library's handle.
+    ///
+    /// # Errors
+    /// The thread cannot be created, or is simulated.
+    pub fn spawn_thread(
+        self,
+        disk: String,
+        body: impl FnOnce() + Send + 'static,
+        stop_disk: impl FnOnce(Panicked) + Send + 'static,
+    ) -> io::Result<std::thread::JoinHandle<()>> {
+        self.start_thread(disk, body, stop_disk)?.into_system().ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 }
 

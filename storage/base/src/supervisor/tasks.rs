@@ -64,6 +64,7 @@ tasks! {
     META_WRITER: StopDisk = "meta-writer", None;
     DISK_FAILURE: Restart = "disk-failure", None;
     PLACEMENT: Restart = "placement", Some(1800);
+    EARLY_SWEEP: Restart = "early-sweep", Some(1800);
     SCRUB: Restart = "scrub", None;
 
     // Each Raft replica.
@@ -88,5 +89,6 @@ tasks! {
     REPLICATION_GROUPS: Restart = "replication-groups", Some(600);
     REPLICATION: Restart = "replication", Some(600);
     READ_AHEAD_SWEEP: Restart = "read-ahead-sweep", Some(60);
+    TRANSFER_PROTECTION: Restart = "transfer-protection", Some(600);
     REPAIR_REPORTS: Restart = "repair-reports", Some(600);
 }

@@ -24,8 +24,10 @@ impl Level {
     pub const V4: Self = Self(4);
     /// Reduced shares for full disks, more than three copies of short chunks, and the order of versions across sites.
     pub const V5: Self = Self(5);
+    /// Early garbage collection, and copies that share chunks.
+    pub const V6: Self = Self(6);
     /// The highest level that this binary supports. New clusters start at it.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
 
     /// Checks that a cluster at this level may use `feature`, a noun phrase that starts the error message.
     ///

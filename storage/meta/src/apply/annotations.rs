@@ -133,7 +133,7 @@ impl Applier<'_> {
         require((1..=MAX_ANNOTATION_NAME_LEN).contains(&name.len()))?;
         require(content.size <= MAX_ANNOTATION_LEN as u64 && content.attributes.has_good_labels())?;
         self.check_body(&content.body, content.size)?;
-        Ok(self.check_touch(&content.body)?)
+        self.check_touch(&content.body)
     }
 
     /// Writes an annotation that has been validated and whose name is unused.

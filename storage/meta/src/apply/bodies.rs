@@ -39,13 +39,15 @@ impl Applier<'_> {
     }
 
     /// Checks that the chunks of `body` were touched recently enough that none can have been garbage-collected.
-    pub(super) fn check_touch(&self, body: &NewBody) -> Result<(), Rejection> {
-        match body {
-            NewBody::Chunks { oldest_touch_age_ms, .. } if *oldest_touch_age_ms > self.state.grace_now() / 2 => {
-                Err(Rejection::TouchTooOld)
-            }
-            _ => Ok(()),
+    pub(super) fn check_touch(&self, body: &NewBody) -> Applied<()> {
+        let NewBody::Chunks { oldest_touch_age_ms, round, .. } = body else { return Ok(()) };
+        if *oldest_touch_age_ms > self.state.grace_now() / 2 {
+            return Err(Rejection::TouchTooOld.into());
         }
+        if !self.rounds()?.admits(*round) {
+            return Err(Rejection::TouchTooOld.into());
+        }
+        Ok(())
     }
 
     /// Writes a validated body with one reference, which the caller owns.
@@ -56,17 +58,24 @@ impl Applier<'_> {
                 self.overlay.put_body(self.keys.inline(*id), InlineBody(bytes.clone()));
                 Ok(Body::Inline(*id))
             }
-            NewBody::Chunks { id, chunks, disks, acknowledged, homes, .. } => {
+            NewBody::Chunks { id, chunks, .. } => {
                 self.write_chunks(*id, chunks)?;
-                self.write_manifest(*id, &ManifestHeader { holders: 1, size, kind: ManifestKind::Chunks })?;
-                for ((chunk, acknowledged), homes) in chunks.iter().zip(acknowledged).zip(homes) {
-                    if acknowledged & homes != *homes {
-                        self.queue_repair(&chunk.hash, &named(disks, *acknowledged), Evidence::Written)?;
-                    }
-                }
+                self.write_manifest(*id, &ManifestHeader::new(size, ManifestKind::Chunks))?;
+                self.queue_missing_pieces(body)?;
                 Ok(Body::Manifest(*id))
             }
         }
+    }
+
+    /// Queues the chunks of `body` for repair that an assigned disk has not acknowledged.
+    pub(super) fn queue_missing_pieces(&mut self, body: &NewBody) -> Result<(), MetaError> {
+        let NewBody::Chunks { chunks, disks, acknowledged, homes, .. } = body else { return Ok(()) };
+        for ((chunk, acknowledged), homes) in chunks.iter().zip(acknowledged).zip(homes) {
+            if acknowledged & homes != *homes {
+                self.queue_repair(&chunk.hash, &named(disks, *acknowledged), Evidence::Written)?;
+            }
+        }
+        Ok(())
     }
 
     fn write_chunks(&mut self, id: ManifestId, chunks: &[ChunkEntry]) -> Result<(), MetaError> {

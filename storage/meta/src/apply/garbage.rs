@@ -9,7 +9,9 @@ use super::time::SKEW_MS;
 use super::{Applied, Applier};
 use crate::error::MetaError;
 use crate::manifest::Entry;
+use crate::overlay::Read;
 use crate::schema::{Cf, Key, timed};
+use crate::stored::garbage::ReadHold;
 use crate::stored::{self, ChunkPage, Flag, KeySuffix, ManifestKind, PartEntry, PartPage, Stored};
 
 /// How long a completed upload is remembered, in milliseconds.
@@ -79,7 +81,8 @@ impl Applier<'_> {
 
     /// Removes manifests that lost their last reference from a version or part no later than `horizon`. Returns whether
     /// more remain.
-    fn collect_manifests(&mut self, horizon: UnixMillis, left: &mut u32) -> Result<bool, MetaError> {
+    pub(super) fn collect_manifests(&mut self, horizon: UnixMillis, left: &mut u32) -> Result<bool, MetaError> {
+        let (mut has_postponed, mut has_removed) = (false, false);
         loop {
             let due = self.keys.garbage_before(self.state.garbage_from_ms, horizon.saturating_add(1));
             let dead = self.overlay.scan(&due, SCAN)?;
@@ -92,6 +95,17 @@ impl Applier<'_> {
                 }
                 let (since, id) = timed(&key).ok_or_else(|| MetaError::corrupt("garbage entry", &key))?;
                 self.state.garbage_from_ms = since;
+                if self.postpone_if_held(since, ManifestId(id))? {
+                    (has_postponed, *left) = (true, *left - 1);
+                    continue;
+                }
+                // The order of the queue has changed, so the disks may not have been told of the next chunks.
+                if has_postponed {
+                    return Ok(true);
+                }
+                if !std::mem::replace(&mut has_removed, true) {
+                    self.expect_sweep()?;
+                }
                 if self.collect_manifest(since, ManifestId(id), left)? {
                     // Its part manifests were queued with the same time, so they sort before the rest of `dead`.
                     break;
@@ -100,10 +114,22 @@ impl Applier<'_> {
         }
     }
 
+    /// Moves a queued manifest to the time of its last hold, if that is later than `since`. Returns whether it did.
+    fn postpone_if_held(&mut self, since: UnixMillis, id: ManifestId) -> Result<bool, MetaError> {
+        let Some(ReadHold(held_ms)) = self.overlay.load(&self.keys.read_hold(id))? else { return Ok(false) };
+        self.overlay.delete(self.keys.read_hold(id));
+        let held_ms = held_ms.min(self.state.time_ms);
+        if held_ms > since {
+            self.overlay.delete(self.keys.garbage(since, id));
+            self.overlay.put(self.keys.garbage(held_ms, id), &Flag)?;
+        }
+        Ok(held_ms > since)
+    }
+
     /// Re-dates to now any garbage queued further in the future than clock skew allows. Either a fast clock was set
     /// back, or the time lags and will jump, in which case the grace period restarts at the jump (see the `time`
     /// module). Returns whether more such garbage remains.
-    fn redate_future_garbage(&mut self) -> Result<bool, MetaError> {
+    pub(super) fn redate_future_garbage(&mut self) -> Result<bool, MetaError> {
         let now = self.state.time_ms;
         let late = self.keys.garbage_before(now.saturating_add(SKEW_MS), UnixMillis::MAX);
         for (key, _) in self.overlay.scan(&late, SCAN)? {

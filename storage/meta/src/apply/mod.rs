@@ -6,6 +6,7 @@ mod append;
 mod backup;
 mod bodies;
 mod buckets;
+mod copies;
 mod counter;
 mod events;
 mod feeds;
@@ -21,6 +22,7 @@ mod quota;
 mod repair;
 mod replication;
 mod root;
+mod rounds;
 mod settings;
 mod shares;
 mod time;
@@ -104,7 +106,7 @@ impl<'a> Applier<'a> {
         log_index: u64,
         batch: &Batch,
     ) -> Result<Vec<Result<Outcome, Rejection>>, MetaError> {
-        self.advance_time(batch.stamped_ms);
+        self.change_time(|applier| applier.advance_time(batch.stamped_ms))?;
         self.expire_operations();
         let mut results = Vec::with_capacity(batch.envelopes.len());
         for (position, envelope) in (0..).zip(&batch.envelopes) {
@@ -144,7 +146,7 @@ impl<'a> Applier<'a> {
         match command {
             Command::Nothing => Ok(Outcome::Done),
             Command::ResetClock => {
-                self.reset_clock();
+                self.change_time(Self::reset_clock)?;
                 Ok(Outcome::Done)
             }
             Command::SetLevel { level } => self.set_level(*level),
@@ -153,6 +155,7 @@ impl<'a> Applier<'a> {
             Command::Iam { judged, command } if root => self.iam(judged.as_deref(), command),
             Command::Root(_) | Command::Iam { .. } => Err(Rejection::Invalid.into()),
             _ if root => Err(Rejection::Invalid.into()),
+            Command::Garbage(command) => self.garbage(command),
             Command::History(command) => self.history(command),
             Command::Replication(command) => self.replication(command),
             Command::CreateBucket { bucket } => self.create_bucket(bucket),
@@ -222,6 +225,8 @@ impl<'a> Applier<'a> {
             }
             Command::SetAnnotation(command) => self.set_annotation(command),
             Command::PutAnnotated(command) => self.put_annotated(command),
+            Command::CopyChunks(command) => self.copy_chunks(command),
+            Command::StorePart(command) => self.store_part(command),
             Command::DeleteObjects { bucket, targets } => self.delete_objects(*bucket, targets),
             Command::DeleteVersions { bucket, owner, targets, bypass } => {
                 let targets = targets.iter().map(|(target, which)| (target, *which, None));

@@ -271,6 +271,9 @@ fn general(store: &GroupStore, found: &mut Found) {
             completed_order.insert((time, id, suffix.0.to_vec()));
         } else if is(Table::Garbage) {
             found.garbage.insert(ManifestId(timed(key).unwrap().1));
+        } else if is(Table::ReadHold) {
+            let id = ManifestId(key[PREFIX_LEN + 1..].try_into().unwrap());
+            assert!(found.headers.contains_key(&id), "a hold outlives manifest {id}");
         } else if is(Table::Repair) {
             let entry: StoredRepair = stored::decode(value, key)?;
             repairs.insert((entry.queued_ms, key[PREFIX_LEN + 1..].to_vec()));

@@ -126,7 +126,7 @@ impl Writer {
         });
         let (runner, owner) = (writer.clone(), writer.clone());
         let stop_disk = move |panicked: Panicked| owner.fail(&panicked.to_string());
-        let thread = tasks::META_WRITER.spawn_thread(disk.to_string(), move || runner.run(&db), stop_disk)?;
+        let thread = tasks::META_WRITER.start_thread(disk.to_string(), move || runner.run(&db), stop_disk)?;
         *writer.thread.lock() = Some(thread);
         Ok(writer)
     }

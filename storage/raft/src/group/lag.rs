@@ -9,6 +9,7 @@ use cairn_storage_base::types::{GroupId, ReplicaId};
 
 use super::replica::Replica;
 use super::replicas::Replicas;
+use super::service::leader_of;
 
 /// A voter lags once it has lacked an entry for this long after the entry was committed.
 const LAG_THRESHOLD: Duration = Duration::from_secs(3);
@@ -45,6 +46,16 @@ impl Lags {
 }
 
 impl Replicas {
+    /// Whether this process leads `group`, and every voter has durably stored the log up to `index`.
+    pub fn is_stored_by_all_voters(&self, group: GroupId, index: u64) -> bool {
+        leader_of(&self.inner.replicas(group)).is_some_and(|leader| {
+            leader.metrics(|metrics| {
+                let matched = |voter: ReplicaId| Some(metrics.replication.as_ref()?.get(&voter)?.as_ref()?.index());
+                metrics.membership_config.voter_ids().all(|voter| matched(voter) >= Some(index))
+            })
+        })
+    }
+
     /// Returns the voters that lag in the groups which this process leads.
     pub fn lagging_voters(&self) -> Vec<LaggingVoter> {
         let lags = self.inner.lags.lock();

@@ -2,7 +2,7 @@
 //! that creates the copy includes the annotations, so the copy either has all of them or is not created.
 
 use cairn_gateway_core::gate::Access;
-use cairn_gateway_data::{Since, aged};
+use cairn_gateway_data::{Protection, Since, aged};
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::operation::Version;
@@ -50,6 +50,7 @@ pub struct Copied {
     /// A time before the first annotation was stored, which gives the age of the annotations' chunks at
     /// commit.
     since: Since,
+    protections: Vec<Protection>,
 }
 
 impl Copied {
@@ -64,7 +65,7 @@ impl Copied {
     ) -> Result<Option<Self>, S3Error> {
         let from = Annotated::open(source, object).await?;
         let sealing = Annotated::new(sealing)?.sealing(target).await?;
-        let mut copied = Self { annotations: Vec::new(), sealing, since: Since::now() };
+        let mut copied = Self { annotations: Vec::new(), sealing, since: Since::now(), protections: Vec::new() };
         let mut inline_left = MAX_INLINE_LEN;
         loop {
             let after = copied.annotations.last().map_or("", |(name, _)| name);
@@ -84,6 +85,7 @@ impl Copied {
             if matches!(content.body, NewBody::Inline { .. }) {
                 inline_left = inline_left.saturating_sub(content.size);
             }
+            copied.protections.extend(target.gateway().data().protect(target.entry().group, &content.body));
             copied.annotations.push((name, content));
         }
     }

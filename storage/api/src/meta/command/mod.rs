@@ -1,9 +1,11 @@
 //! Commands that change a Raft group's state, and their outcomes. A command carries its own time, ids and randomness.
 
 mod annotation;
+mod body;
 mod level;
 mod rejection;
 mod root;
+mod sharing;
 
 use bytes::Bytes;
 use cairn_storage_base::types::{
@@ -12,15 +14,18 @@ use cairn_storage_base::types::{
 use serde::{Deserialize, Serialize};
 
 pub use self::annotation::{NewContent, PutAnnotated, SetAnnotation};
+pub use self::body::NewBody;
 pub use self::rejection::Rejection;
 pub use self::root::{AuthorizedEntity, Holder, NewEntity, ResealedSecret, RootCommand};
+pub use self::sharing::{CopyChunks, SharedChunks, StorePart};
 use super::backup::BackupCommand;
+use super::garbage::GarbageCommand;
 use super::history::{HistoryCommand, HistoryOutcome};
 use super::lifecycle::Bookmark;
 use super::record::{
-    Attributes, AttributesV1, Author, BucketRecord, Checksum, ChecksumAlgorithm, ChecksumKind, ChunkEntry,
-    DirectoryEntry, ETag, Label, PartRecord, Quota, Retention, Setting, Share, ShareChange, UserRecord, VersionRecord,
-    VersionRecordV1, VersionRecordV2, VersionSelector,
+    Attributes, AttributesV1, Author, BucketRecord, Checksum, ChecksumAlgorithm, ChecksumKind, DirectoryEntry, ETag,
+    Label, PartRecord, Quota, Retention, Setting, Share, ShareChange, UserRecord, VersionRecord, VersionRecordV1,
+    VersionRecordV2, VersionSelector,
 };
 use super::replication::ReplicationCommand;
 
@@ -46,33 +51,6 @@ pub struct Envelope {
     /// The requester, if the bucket has notification rules or listeners. Without it the command emits no events. A
     /// lifecycle also sets it in replicated buckets, where its deletes are treated differently.
     pub author: Option<Box<Author>>,
-}
-
-/// The bytes of a new version or part.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NewBody {
-    Empty,
-    /// 1 byte to 16 KiB.
-    Inline {
-        id: ManifestId,
-        bytes: Bytes,
-    },
-    /// Stored in chunks that are already durable.
-    Chunks {
-        id: ManifestId,
-        chunks: Vec<ChunkEntry>,
-        /// The disks that the bits of `acknowledged` and `homes` stand for, lowest bit first.
-        disks: Vec<DiskId>,
-        /// For each chunk, a bit for each of `disks` that has fsynced it. Has the same length as `chunks`.
-        acknowledged: Vec<u32>,
-        /// For each chunk, a bit for each of `disks` that it is assigned to (the first in its placement order). A chunk
-        /// that some assigned disk has not acknowledged is queued for repair.
-        homes: Vec<u32>,
-        /// How long ago, in milliseconds, the oldest of these chunks was written or touched, measured after the
-        /// operation was issued. The command is rejected if this exceeds half the garbage collection grace period,
-        /// because the chunks may be gone.
-        oldest_touch_age_ms: u64,
-    },
 }
 
 /// A condition on the current version of an object, evaluated when the command is applied.
@@ -446,6 +424,9 @@ pub enum Command {
     Backup(Box<BackupCommand>),
     History(Box<HistoryCommand>),
     Replication(Box<ReplicationCommand>),
+    Garbage(GarbageCommand),
+    CopyChunks(Box<CopyChunks>),
+    StorePart(Box<StorePart>),
 }
 
 /// Which object a rename may overwrite at the destination key.
@@ -494,6 +475,8 @@ impl Command {
             | Self::RenameObject { .. }
             | Self::AppendObject { .. }
             | Self::PutAnnotated(_)
+            | Self::CopyChunks(_)
+            | Self::StorePart(_)
             | Self::Listen { .. }
             | Self::CompleteUpload { .. } => true,
             // A deny policy must be settable on a full disk. The space that settings take is bounded by the number of
@@ -517,6 +500,7 @@ impl Command {
             | Self::SetLock { .. }
             | Self::AbortUpload { .. }
             | Self::CollectGarbage { .. }
+            | Self::Garbage(_)
             | Self::QueueRepair { .. }
             | Self::FinishRepair { .. }
             | Self::SetGrace { .. }
@@ -573,6 +557,8 @@ pub enum Outcome {
     /// The key already has this replica or a later version, so its current state is unchanged. Holds the version of this
     /// replica, if it is there.
     AlreadyReplicated(Option<VersionId>),
+    /// The current round of early garbage collection.
+    Round(u64),
 }
 
 /// The result for one target of a `DeleteVersions`.

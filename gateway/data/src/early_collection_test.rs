@@ -1,0 +1,109 @@
+//! Transfers during early garbage collection, and on full disks.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cairn_gateway_protocol::checksum::RequestedChecksum;
+use cairn_gateway_protocol::error::Code;
+use cairn_storage_api::client::DiskError;
+use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::garbage::{GarbageCommand, ROUND_TIME};
+use cairn_storage_base::types::GroupEntry;
+use tokio::time::sleep;
+
+use super::*;
+use crate::fake::{Fake, GROUP};
+
+const CHUNK: usize = 64 << 10;
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn cluster() -> (Arc<Fake>, DataPath) {
+    let fake = Fake::new(1);
+    fake.change_map(|map| map.groups.push(GroupEntry::new(GROUP, Vec::new())));
+    let path = fake.path(DataSettings { chunk_size: CHUNK, ..DataSettings::default() });
+    (fake, path)
+}
+
+/// Stores two chunks, with a pause between them.
+async fn upload(path: &DataPath, pause: Duration) -> Result<NewBody, Code> {
+    let pieces = futures::stream::iter(0..2u8).then(move |number| async move {
+        sleep(pause * u32::from(number)).await;
+        Ok(Bytes::from(vec![number; CHUNK]))
+    });
+    let stored = path.store_stream(GROUP, pieces, 2 * CHUNK as u64, RequestedChecksum::default(), false, None).await;
+    stored.map(|stored| stored.body).map_err(|error| error.code)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_upload_touches_its_chunks_only_while_rounds_pass() {
+    let (fake, path) = cluster();
+    upload(&path, MINUTE / 2).await.unwrap();
+    assert!(fake.disks[0].touched.lock().is_empty());
+
+    fake.garbage.lock().rounds.current = 7;
+    fake.garbage.lock().rounds.wanted = 12;
+    let mut body = upload(&path, MINUTE / 2).await.unwrap();
+    assert!(fake.disks[0].touched.lock().len() >= 8);
+    assert!(matches!(body, NewBody::Chunks { round: 0, .. }), "the first chunk was written before round 7 was known");
+    path.retouch(GROUP, &mut body).await.unwrap();
+    assert!(matches!(body, NewBody::Chunks { round: 7, .. }));
+
+    sleep(Duration::from_secs(1)).await;
+    fake.disks[0].touched.lock().clear();
+    sleep(MINUTE).await;
+    assert!(fake.disks[0].touched.lock().is_empty(), "an abandoned upload is not protected");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_long_download_of_a_deleted_object_writes_holds() {
+    for (seconds, is_deleted, queries, holds) in [(1, true, 0, 0), (31, false, 10, 0), (31, true, 10, 10)] {
+        let (fake, path) = cluster();
+        let (manifest, spans) = fake.manifest(&[vec![1; 100], vec![2; 100]]);
+        fake.garbage.lock().deleted.extend(is_deleted.then_some(manifest));
+        let body = path.open(GROUP, ReadPlan { manifest, spans, first: 0, last: 199, key: None }).await.unwrap();
+        sleep(Duration::from_secs(seconds)).await;
+        drop(body);
+        sleep(MINUTE).await;
+        let hold = (GROUP, Command::Garbage(GarbageCommand::Hold { manifests: vec![manifest] }));
+        assert_eq!(*fake.commands.lock(), vec![hold; holds]);
+        assert_eq!(fake.queries.load(Ordering::Relaxed), queries);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_to_a_full_disk_waits_only_while_space_is_being_freed() {
+    // Deleted manifests, rounds that pass, whether they free the disk; the result and its time in seconds.
+    for (deleted, rounds, frees, error, seconds) in [
+        (0, 0, false, Some(Code::StorageFull), 0..1),
+        (1, 0, false, Some(Code::StorageFull), 15..18),
+        (1, 10, true, None, 40..43),
+        (1, 20, true, Some(Code::SlowDown), 50..53),
+        (1, 20, false, Some(Code::StorageFull), 50..53),
+    ] {
+        let ((fake, path), began) = (cluster(), Instant::now());
+        fake.faults(0, |faults| faults.put_error = Some(DiskError::Full));
+        fake.garbage.lock().deleted_manifests = deleted;
+        fake.garbage.lock().rounds.swept_by = if frees { rounds + 1 } else { 0 };
+        tokio::spawn(async move {
+            for _ in 0..rounds {
+                sleep(ROUND_TIME).await;
+                fake.garbage.lock().rounds.current += 1;
+            }
+            fake.faults(0, |faults| drop(faults.put_error.take_if(|_| frees)));
+        });
+        assert_eq!(upload(&path, Duration::ZERO).await.err(), error);
+        assert!(seconds.contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_disk_does_not_delay_a_repeated_commit_beyond_its_rounds() {
+    let fake = Fake::new(3);
+    let path = fake.path(DataSettings::default());
+    let mut body = upload(&path, Duration::ZERO).await.unwrap();
+    fake.faults(2, |faults| faults.touch_delay = MINUTE);
+    let began = Instant::now();
+    path.retouch(GROUP, &mut body).await.unwrap();
+    assert!(began.elapsed() < ROUND_TIME);
+    assert!(matches!(body, NewBody::Chunks { acknowledged, .. } if acknowledged[0].count_ones() == 2));
+}

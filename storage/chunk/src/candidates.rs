@@ -1,0 +1,26 @@
+//! Candidates for early deletion. A piece stops being one when it is put or touched, or the store is closed. No clock is
+//! involved: the committer keeps the set in memory, in the order of all other changes.
+//!
+//! Only one task may use the set, and it must limit its size.
+
+use cairn_storage_api::client::DiskError;
+use cairn_storage_base::types::ChunkId;
+
+use crate::commit::Op;
+use crate::store::ChunkStore;
+
+impl ChunkStore {
+    pub async fn add_candidates(&self, added: Vec<ChunkId>) -> Result<(), DiskError> {
+        self.change(|answer| Op::Candidates { removed: Some(Vec::new()), added, answer }).await.map(drop)
+    }
+
+    /// Keeps these candidates on disk, or all of them with `None`.
+    pub async fn withdraw_candidates(&self, removed: Option<Vec<ChunkId>>) -> Result<(), DiskError> {
+        self.change(|answer| Op::Candidates { removed, added: Vec::new(), answer }).await.map(drop)
+    }
+
+    /// Durably deletes each piece that is still a candidate, and returns for each whether it did.
+    pub async fn delete_candidates(&self, ids: Vec<ChunkId>) -> Result<Vec<bool>, DiskError> {
+        self.change(|answer| Op::DeleteCandidates { ids, answer }).await
+    }
+}

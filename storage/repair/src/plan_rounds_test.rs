@@ -1,0 +1,205 @@
+//! Extends the model to early collection: whatever the clocks, the pauses and `cairn recover` do, a visible object has its
+//! chunk. Each guard of the protocol is necessary.
+
+use cairn_storage_api::meta::garbage::{COMMIT_ROUNDS, GarbageCommand, GarbageQuery, Rounds, WAIT_ROUNDS};
+use cairn_storage_base::types::Level;
+
+use self::Event::*;
+use super::*;
+
+#[derive(Debug, Clone, Copy)]
+enum Event {
+    /// The gateway's steps. Its clock stands still, so it reports its chunk as just written.
+    LearnRound,
+    Write,
+    Commit,
+    Delete,
+    /// The disk's steps, which do nothing out of order.
+    Note,
+    RequestRounds,
+    CheckAgain,
+    Sweep,
+    RestartDisk,
+    /// The leader's steps.
+    NextRounds(u64),
+    Collect,
+    StepClock(i64),
+    /// The group continues from a voter that lacks up to this many entries.
+    Recover(u64),
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Guard {
+    Fence,
+    SecondCheck,
+    TouchWithdraws,
+    AllVoters,
+    RecoveryMargin,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Candidate {
+    Noted,
+    DueIn(u64),
+    Checked,
+}
+
+struct Cluster {
+    group: Model,
+    without: Option<Guard>,
+    /// The index up to which every voter has the log.
+    stored: u64,
+    known_round: u64,
+    written_round: u64,
+    has_piece: bool,
+    candidate: Option<Candidate>,
+}
+
+impl Cluster {
+    fn run(without: Option<Guard>, events: &[Event]) -> Self {
+        let mut group = Model::new(GRACES[3]);
+        group.apply(Command::SetLevel { level: Level::V6 }).unwrap();
+        let stored = group.index;
+        let mut cluster =
+            Self { group, without, stored, known_round: 0, written_round: 0, has_piece: true, candidate: None };
+        for event in events {
+            cluster.handle(*event);
+            assert!(cluster.has_piece || !cluster.has_object(), "an object has lost its chunk");
+        }
+        cluster
+    }
+
+    fn rounds(&self) -> Rounds {
+        let answer = self.group.store.query(&Query::Garbage(GarbageQuery::State { manifests: Vec::new() }));
+        let Ok(Answer::Garbage(state)) = answer else { panic!("{answer:?}") };
+        state.rounds
+    }
+
+    fn has_object(&self) -> bool {
+        matches!(self.group.store.query(&Query::Statistics).unwrap(), Answer::Statistics(all) if all.objects > 0)
+    }
+
+    fn is_referenced(&self) -> bool {
+        self.group.store.query(&Query::Referenced { hashes: vec![HASH] }).unwrap() == Answer::Referenced(vec![true])
+    }
+
+    fn send(&mut self, command: GarbageCommand) {
+        self.group.apply(Command::Garbage(command)).unwrap();
+    }
+
+    fn handle(&mut self, event: Event) {
+        let (current, without) = (self.rounds().current, self.without);
+        let has = |guard| without != Some(guard);
+        match (event, self.candidate) {
+            (LearnRound, _) => self.known_round = current,
+            (Write, _) => {
+                (self.has_piece, self.written_round) = (true, self.known_round);
+                self.candidate.take_if(|_| has(Guard::TouchWithdraws));
+            }
+            (Commit, _) => {
+                self.group.touched_ms = self.group.now;
+                let mut command = self.group.commit();
+                if let [NewBody::Chunks { round, .. }] = &mut command.bodies_mut()[..] {
+                    *round = if has(Guard::Fence) { self.written_round } else { current };
+                }
+                assert!(matches!(self.group.apply(command), Ok(_) | Err(Rejection::TouchTooOld)));
+            }
+            (Delete, _) => self.group.step(Step::Delete),
+            (Note, None) if self.has_piece && !self.is_referenced() => self.candidate = Some(Candidate::Noted),
+            (RequestRounds, Some(Candidate::Noted)) => {
+                self.send(GarbageCommand::RequestRounds);
+                self.candidate = Some(Candidate::DueIn(current + WAIT_ROUNDS - u64::from(!has(Guard::RecoveryMargin))));
+            }
+            (CheckAgain, Some(Candidate::DueIn(round))) if current >= round => {
+                self.candidate = (!self.is_referenced() || !has(Guard::SecondCheck)).then_some(Candidate::Checked);
+            }
+            (Sweep, Some(Candidate::Checked)) => (self.has_piece, self.candidate) = (false, None),
+            (Note | RequestRounds | CheckAgain | Sweep, _) => {}
+            (RestartDisk, _) => self.candidate = None,
+            (NextRounds(count), _) => {
+                for current in current..current + count {
+                    if has(Guard::AllVoters) {
+                        self.stored = self.stored.max(self.rounds().log_index);
+                    }
+                    self.send(GarbageCommand::NextRound { current });
+                }
+            }
+            (Collect, _) => self.send(GarbageCommand::Collect { before_ms: u64::MAX, limit: 100 }),
+            (StepClock(minutes), _) => self.group.now = self.group.now.saturating_add_signed(minutes * 60_000),
+            (Recover(lost), _) => {
+                self.group.index = self.group.index.saturating_sub(lost).max(self.stored);
+                self.group.log.truncate(self.group.index as usize);
+                self.group.store.wipe().unwrap();
+                self.group.store.apply(&self.group.log, b"marker").unwrap();
+            }
+        }
+    }
+}
+
+const WAIT: Event = NextRounds(WAIT_ROUNDS);
+
+/// For each guard, a history that loses the chunk without it.
+const RACES: [(Guard, &[Event]); 5] = [
+    (Guard::Fence, &[LearnRound, Write, Note, RequestRounds, WAIT, CheckAgain, Sweep, Commit]),
+    (Guard::SecondCheck, &[LearnRound, Write, Note, RequestRounds, Commit, WAIT, CheckAgain, Sweep]),
+    (Guard::TouchWithdraws, &[Note, RequestRounds, WAIT, CheckAgain, LearnRound, Write, Sweep, Commit]),
+    (Guard::AllVoters, &[Commit, Delete, WAIT, Collect, Note, RequestRounds, WAIT, CheckAgain, Sweep, Recover(13)]),
+    (
+        Guard::RecoveryMargin,
+        &[
+            NextRounds(1),
+            LearnRound,
+            Write,
+            Recover(1),
+            Note,
+            RequestRounds,
+            NextRounds(WAIT_ROUNDS - 1),
+            CheckAgain,
+            Sweep,
+            Recover(1),
+            Commit,
+        ],
+    ),
+];
+
+#[test]
+fn removing_any_guard_loses_a_chunk() {
+    for (guard, events) in RACES {
+        Cluster::run(None, events);
+        let panic = std::panic::catch_unwind(|| drop(Cluster::run(Some(guard), events))).unwrap_err();
+        assert_eq!(panic.downcast_ref(), Some(&"an object has lost its chunk"), "{events:?}");
+    }
+}
+
+#[test]
+fn while_the_clocks_stand_still_commits_succeed_and_deleted_chunks_are_swept() {
+    let upload = [WAIT, LearnRound, Write, NextRounds(COMMIT_ROUNDS), Commit];
+    assert!(Cluster::run(None, &upload).has_object());
+    let removal = [Delete, WAIT, Collect, Note, RequestRounds, WAIT, CheckAgain, Sweep];
+    assert!(!Cluster::run(None, &[&upload[..], &removal].concat()).has_piece);
+}
+
+/// The races with other events in between, so that sweeps are frequent.
+fn histories() -> impl Strategy<Value = Vec<Event>> {
+    let event = prop_oneof![
+        8 => prop::sample::select(vec![LearnRound, Write, Commit, Delete, Note, RequestRounds, CheckAgain, Sweep, RestartDisk, Collect]),
+        3 => (1..=WAIT_ROUNDS).prop_map(NextRounds),
+        1 => prop::sample::select(vec![-600, -7, 3, 1500]).prop_map(StepClock),
+        1 => (1..20u64).prop_map(Recover),
+    ];
+    let race = (0..RACES.len(), prop::collection::vec((0..16usize, event), 0..8)).prop_map(|(race, others)| {
+        let mut events = [RACES[race].1, &[Delete, WAIT, Collect]].concat();
+        others.into_iter().for_each(|(at, event)| events.insert(at.min(events.len()), event));
+        events
+    });
+    prop::collection::vec(race, 1..6).prop_map(|races| races.concat())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(cairn_storage_testing::scaled(32, 1024)))]
+
+    #[test]
+    fn no_history_of_early_collection_loses_a_chunk(events in histories()) {
+        Cluster::run(None, &events);
+    }
+}
