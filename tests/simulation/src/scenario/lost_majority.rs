@@ -22,6 +22,8 @@ use crate::plan::pick;
 
 /// The number of objects that are deleted before the loss, at equal intervals.
 const DELETIONS: u32 = 8;
+/// Longer than the move of a voter takes.
+const SETTLE_TIME: Duration = Duration::from_secs(6);
 /// How long the operator waits for a node to open its disks.
 const START_TIME: Duration = Duration::from_secs(10);
 
@@ -37,10 +39,6 @@ pub async fn run(cluster: &'static Cluster, duration: Duration, lag: Duration) {
         }
     }
     operator::recover(cluster).await;
-    let status = cluster.admin("GET", "status").await.expect("a status");
-    let groups: Vec<_> = list(&status["groups"]).iter().map(|group| voters(cluster, group)).collect();
-    let mut lost = pick(&groups[1..]);
-    let survivor = lost.swap_remove(rand::random_range(0..lost.len()));
     let tolerances = || deleted.iter().map(|(_, body)| pieces::tolerance(body).min(Some(FULL_TOLERANCE))).collect();
     let before: Vec<_> = tolerances();
 
@@ -52,11 +50,16 @@ pub async fn run(cluster: &'static Cluster, duration: Duration, lag: Duration) {
         }
     };
     let outage = async {
-        sleep(duration.saturating_sub(lag)).await;
+        sleep(duration.saturating_sub(lag + SETTLE_TIME)).await;
+        let groups = settled_voters(cluster).await;
+        let mut lost = pick(&groups[1..]);
+        let survivor = lost.swap_remove(rand::random_range(0..lost.len()));
         note!("the survivor on {} goes down", survivor.path.display());
         scheduler::kill(survivor.host);
+        (groups, lost, survivor)
     };
-    early::during(cluster, Trigger::NearlyFullDisks, async { tokio::join!(deletions, outage) }).await;
+    let ((), (groups, lost, survivor)) =
+        early::during(cluster, Trigger::NearlyFullDisks, async { tokio::join!(deletions, outage) }).await;
     // Later, repair would hide a sweep that has missed the survivor's copy.
     let after: Vec<_> = tolerances();
     let recovered = async {
@@ -81,6 +84,22 @@ pub async fn run(cluster: &'static Cluster, duration: Duration, lag: Duration) {
         objects::acknowledge(cluster, key, body);
     }
     objects::read_all(cluster).await;
+}
+
+/// Returns each group's voters once they have stopped moving, which they do when disks become nearly full.
+async fn settled_voters(cluster: &'static Cluster) -> Vec<Vec<&'static Disk>> {
+    let mut previous = Vec::new();
+    loop {
+        if let Ok(status) = cluster.admin("GET", "status").await {
+            let groups: Vec<_> = list(&status["groups"]).iter().map(|group| voters(cluster, group)).collect();
+            let numbers: Vec<_> = groups.iter().flatten().map(|disk| disk.number).collect();
+            if numbers == previous {
+                return groups;
+            }
+            previous = numbers;
+        }
+        sleep(SETTLE_TIME).await;
+    }
 }
 
 fn voters(cluster: &Cluster, group: &Value) -> Vec<&'static Disk> {
