@@ -74,19 +74,24 @@ fn slow_transfers_keep_their_chunks_during_early_collection() {
     simulate("1 --script slow-transfers");
 }
 
-#[test]
-fn in_full_uploads_of_deleted_contents_keep_their_chunks_during_early_collection() {
-    simulate("1 --script duplicate-uploads");
-}
+/// The suites recognize `in_full_` only within a module.
+mod early {
+    use super::simulate;
 
-#[test]
-fn in_full_objects_that_recover_brings_back_have_their_chunks() {
-    simulate("1 --script recover-undoes-deletions");
-}
+    #[test]
+    fn in_full_uploads_of_deleted_contents_keep_their_chunks_during_early_collection() {
+        simulate("1 --script duplicate-uploads");
+    }
 
-#[test]
-fn in_full_ten_seeds_pass_under_constant_early_collection() {
-    simulate("1 --seeds 10 --early");
+    #[test]
+    fn in_full_objects_that_recover_brings_back_have_their_chunks() {
+        simulate("1 --script recover-undoes-deletions");
+    }
+
+    #[test]
+    fn in_full_ten_seeds_pass_under_constant_early_collection() {
+        simulate("1 --seeds 10 --early");
+    }
 }
 
 mod replay {

@@ -89,8 +89,11 @@ pub async fn run(cluster: &'static Cluster, duration: Duration, lag: Duration) {
 /// Returns each group's voters once they have stopped moving, which they do when disks become nearly full.
 async fn settled_voters(cluster: &'static Cluster) -> Vec<Vec<&'static Disk>> {
     let mut previous = Vec::new();
-    loop {
-        if let Ok(status) = cluster.admin("GET", "status").await {
+    for _ in 0..20 {
+        // The operator's usual gateway is paused.
+        let response = cluster.send(cluster.gateways()[0], Call::new("GET", "/_cairn/admin/v1/status")).await;
+        if response.is_success() {
+            let status: Value = serde_json::from_slice(&response.body).expect("JSON");
             let groups: Vec<_> = list(&status["groups"]).iter().map(|group| voters(cluster, group)).collect();
             let numbers: Vec<_> = groups.iter().flatten().map(|disk| disk.number).collect();
             if numbers == previous {
@@ -100,6 +103,7 @@ async fn settled_voters(cluster: &'static Cluster) -> Vec<Vec<&'static Disk>> {
         }
         sleep(SETTLE_TIME).await;
     }
+    fail!("recovery: the voters keep moving")
 }
 
 fn voters(cluster: &Cluster, group: &Value) -> Vec<&'static Disk> {
