@@ -94,7 +94,10 @@ impl Applier<'_> {
                     return Ok(true);
                 }
                 let (since, id) = timed(&key).ok_or_else(|| MetaError::corrupt("garbage entry", &key))?;
-                self.state.garbage_from_ms = since;
+                // A postponed manifest may now precede the rest of `dead`, and later scans must find it.
+                if !has_postponed {
+                    self.state.garbage_from_ms = since;
+                }
                 if self.postpone_if_held(since, ManifestId(id))? {
                     (has_postponed, *left) = (true, *left - 1);
                     continue;

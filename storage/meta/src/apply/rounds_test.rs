@@ -101,6 +101,19 @@ fn a_hold_keeps_only_its_manifest_and_expires() {
 }
 
 #[test]
+fn a_manifest_whose_last_hold_precedes_another_deletion_is_collected() {
+    let mut rig = at_level_6();
+    let [read, other] = ["read", "other"].map(|key| rig.put_chunks(key, &[5]));
+    rig.delete("read").unwrap();
+    rig.now += 10;
+    send(&mut rig, GarbageCommand::Hold { manifests: vec![read] });
+    rig.now += 10;
+    rig.delete("other").unwrap();
+    collect_after(&mut rig, WAIT_ROUNDS);
+    assert!(!is_referenced(&rig, read) && !is_referenced(&rig, other));
+}
+
+#[test]
 fn the_grace_time_counts_from_the_last_hold() {
     let mut rig = at_level_6();
     let id = rig.put_chunks("k", &[5]);
