@@ -86,7 +86,7 @@ pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_epheme
     let own_directories = directories.clone();
     let Some(options) = shutdown.unless(node_options(directories.clone(), &settings)).await else { return Ok(()) };
     let options = options.map(|options| NodeOptions { root: first_start.root.clone().or(options.root), ..options });
-    let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
+    let Some(node) = shutdown.unless(Node::start_with_reserve(options?, settings.reserve)).await else { return Ok(()) };
     let node = node?;
     first_start.save_keys(&directories, node.root_credentials().0)?;
     if let Some(url) = adopted {
@@ -224,7 +224,7 @@ pub async fn storage(directories: Vec<PathBuf>, settings: Settings) -> Result<()
     install_budgets(&settings, Process { serves_s3: false, disks: directories.len() })?;
     metrics::serve(settings.metrics, recorded).await?;
     let Some(options) = shutdown.unless(node_options(directories, &settings)).await else { return Ok(()) };
-    let Some(node) = shutdown.unless(Box::pin(Node::start(options?))).await else { return Ok(()) };
+    let Some(node) = shutdown.unless(Node::start_with_reserve(options?, settings.reserve)).await else { return Ok(()) };
     let node = node?;
     crate::image::health::record("http", node.rpc_address(), "/v1/health");
     if shutdown.unless(readiness::wait_for_node(&node)).await.is_some() {
@@ -472,7 +472,6 @@ fn limits(settings: &Settings) -> Limits {
 }
 
 async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<NodeOptions> {
-    let defaults = NodeOptions::default();
     let mut options = NodeOptions {
         directories,
         rpc: settings.rpc.to_string(),
@@ -494,12 +493,10 @@ async fn node_options(directories: Vec<PathBuf>, settings: &Settings) -> Result<
         secret: credentials::cluster_secret()?,
         root: credentials::root()?.map(|root| root.credentials),
         master_keys: settings.master_keys.load().await?,
-        reserve_bytes: settings.reserve.unwrap_or(defaults.reserve_bytes),
-        scales_default_reserve: settings.reserve.is_none(),
         metadata_directories: settings.metadata_directories.clone(),
         cache_bytes: memory::limit(Part::BlockCache) + memory::limit(Part::WriteBuffers),
         write_buffer_bytes: memory::limit(Part::WriteBuffers),
-        ..defaults
+        ..NodeOptions::default()
     };
     options.raft.queued_bytes = memory::scaled(options.raft.queued_bytes, 4 << 20);
     options.raft.leases = settings.reads.leases;

@@ -197,7 +197,7 @@ impl Observed for Inner {
     }
 
     fn is_full(&self, disk: DiskId) -> bool {
-        self.capacity_and_free(disk).is_some_and(|(capacity, free)| free < self.options.reserve().of(capacity))
+        self.capacity_and_free(disk).is_some_and(|(capacity, free)| free < self.memory.reserve.of(capacity))
     }
 
     fn standing(&self, group: GroupId, replica: ReplicaId) -> Standing {

@@ -54,6 +54,7 @@ use cairn_storage_raft::Replicas;
 use disk::{LocalDisk, Memory};
 use futures::future::{BoxFuture, join_all};
 use inner::{Inner, Parts, View};
+use reserve::Reserve;
 
 pub use metadata_dir::{MetadataMove, MoveKind};
 pub use offline::{OfflineError, rebuild_index};
@@ -92,12 +93,25 @@ impl Node {
     ///
     /// # Errors
     /// See [`StartError`]. Directories that are rejected are left untouched.
-    #[inline(never)]
     pub fn start(options: NodeOptions) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::start_unboxed(options))
+        Self::start_with_reserve(options, None)
     }
 
-    async fn start_unboxed(mut options: NodeOptions) -> Result<Self, StartError> {
+    /// Like [`Self::start`]. If given, `reserve_bytes` overrides [`NodeOptions::reserve_bytes`] and applies unchanged to
+    /// volumes of every size.
+    ///
+    /// # Errors
+    /// As for [`Self::start`].
+    #[inline(never)]
+    pub fn start_with_reserve(
+        options: NodeOptions,
+        reserve_bytes: Option<u64>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        let reserve = reserve_bytes.map_or_else(|| options.reserve(), Reserve::Fixed);
+        Box::pin(Self::start_unboxed(options, reserve))
+    }
+
+    async fn start_unboxed(mut options: NodeOptions, reserve: Reserve) -> Result<Self, StartError> {
         options.validate()?;
         let checked = options.clone();
         blocking(move || {
@@ -133,7 +147,8 @@ impl Node {
         let secrets = Secrets::load(&present, &options, forming).await?;
         let keyring = options.master_keys.with_that_of_cluster(&secrets.cluster);
         options.master_keys = keyring.map_err(|error| StartError::Settings(error.to_string()))?;
-        let memory = Memory::new(&options);
+        let mut memory = Memory::new(&options);
+        memory.reserve = reserve;
         let unopened = present.first().map(|directory| directory.identity.clone());
         let (present, deferred) = blocking(move || lost_index::defer(present)).await?;
         // Deriving the internal CA's key is slow by design, so open the disks meanwhile.

@@ -58,10 +58,9 @@ pub struct NodeOptions {
     pub metadata_groups: u32,
     /// The size in bytes at which a segment file is sealed; see [`chunk::Options::segment_len`].
     pub segment_len: u64,
-    /// The bytes to keep free on each disk; see [`chunk::Options::reserve_bytes`].
+    /// The bytes to keep free on each disk; see [`chunk::Options::reserve_bytes`]. The default value shrinks on
+    /// volumes under 10 GiB, unless it is passed to [`Node::start_with_reserve`](super::Node::start_with_reserve).
     pub reserve_bytes: u64,
-    /// Whether volumes under 10 GiB get a smaller reserve. Applies only while `reserve_bytes` has its default value.
-    pub scales_default_reserve: bool,
     /// The memory budget in bytes that all RocksDB instances of the process share for cached blocks and write buffers.
     pub cache_bytes: usize,
     /// The part of `cache_bytes` that write buffers may use before they are flushed.
@@ -97,7 +96,6 @@ impl Default for NodeOptions {
             metadata_groups: 4,
             segment_len,
             reserve_bytes: reserve::DEFAULT_BYTES,
-            scales_default_reserve: true,
             cache_bytes: 256 << 20,
             write_buffer_bytes: 128 << 20,
             is_restoring: false,
@@ -150,7 +148,7 @@ impl NodeOptions {
 
     pub(super) fn reserve(&self) -> Reserve {
         match self.reserve_bytes {
-            reserve::DEFAULT_BYTES if self.scales_default_reserve => Reserve::Scaled,
+            reserve::DEFAULT_BYTES => Reserve::Scaled,
             bytes => Reserve::Fixed(bytes),
         }
     }

@@ -51,7 +51,7 @@ pub(crate) async fn restore(repository: &Repository, arguments: &Restore, new: N
     let summary = match stage {
         Stage::Complete(summary) => summary,
         stage => {
-            let node = Box::pin(Node::start(options)).await?;
+            let node = Node::start_with_reserve(options, arguments.reserve.map(|size| size.as_u64())).await?;
             let filled =
                 Box::pin(fill(&node, (repository, &index, damage), arguments, &new, (&directories, stage))).await;
             node.shutdown().await;
@@ -76,7 +76,6 @@ fn node_options(index: &Index, arguments: &Restore, new: &NewNode) -> Result<Nod
     groups.sort_unstable();
     let last = groups.last().copied().context("the backup has no metadata groups")?;
     ensure!(groups.into_iter().eq(0..=last), "backup {} lacks some of the metadata groups 0 to {last}", index.name);
-    let defaults = NodeOptions::default();
     let options = NodeOptions {
         directories: new.directories.clone(),
         rpc: "127.0.0.1:0".to_owned(),
@@ -86,10 +85,8 @@ fn node_options(index: &Index, arguments: &Restore, new: &NewNode) -> Result<Nod
         secret: new.secret.clone(),
         master_keys: new.master_keys.clone(),
         metadata_groups: last,
-        reserve_bytes: arguments.reserve.map_or(defaults.reserve_bytes, |size| size.as_u64()),
-        scales_default_reserve: arguments.reserve.is_none(),
         is_restoring: true,
-        ..defaults
+        ..NodeOptions::default()
     };
     options.validate()?;
     Ok(options)

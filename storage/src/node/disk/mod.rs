@@ -50,11 +50,11 @@ const MAX_INDEX_LOOKUPS: usize = 16;
 /// How long to wait for a chunk store to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// State shared by all disks of the process: the memory budget of their databases, and the cluster map.
+/// State shared by all disks of the process: the memory budget of their databases, the reserve and the cluster map.
 #[derive(Clone)]
 pub struct Memory {
     cache: Arc<DatabaseCache>,
-    reserve: Reserve,
+    pub reserve: Reserve,
     map: Arc<RwLock<Arc<ClusterMap>>>,
     /// The device number of each directory that was opened.
     file_systems: Arc<Mutex<HashMap<PathBuf, u64>>>,
@@ -185,8 +185,8 @@ impl LocalDisk {
             directory.begin_anew().map_err(failure_of)?;
         }
         let identity = &directory.identity;
-        let reserve = options.reserve().at(&directory.path);
-        let metadata_reserve = metadata.reserve(options.reserve());
+        let reserve = memory.reserve.at(&directory.path);
+        let metadata_reserve = metadata.reserve(memory.reserve);
         let chunk_options = chunk::Options {
             label: identity.disk.to_string(),
             segment_len: options.segment_len,
@@ -233,7 +233,7 @@ impl LocalDisk {
             db,
             metadata_path,
             metadata_volume: volume.map(Arc::new),
-            reserve: options.reserve(),
+            reserve: memory.reserve,
             initial_reserve: reserve,
             down: AtomicBool::new(false),
             stop,

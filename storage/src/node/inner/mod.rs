@@ -284,7 +284,7 @@ impl Inner {
     fn has_space(&self, id: DiskId, len: u32, purpose: Purpose) -> bool {
         // If the free space is unknown, let the disk decide.
         self.capacity_and_free(id).is_none_or(|(capacity, free)| {
-            free >= purpose.limit(capacity, self.options.reserve().of(capacity)).saturating_add(len.into())
+            free >= purpose.limit(capacity, self.memory.reserve.of(capacity)).saturating_add(len.into())
         })
     }
 
@@ -426,7 +426,7 @@ impl World for View {
     }
 
     fn reserve(&self, capacity: u64) -> u64 {
-        self.inner.options.reserve().of(capacity)
+        self.inner.memory.reserve.of(capacity)
     }
 
     fn has_space_for_move(&self, id: DiskId, len: u32) -> bool {

@@ -25,7 +25,7 @@ impl ClusterSpace {
         let mut disks = overview.nodes.iter().filter(|node| node.up).flat_map(|node| &node.disks);
         !overview.map.layout.shares.is_empty()
             || disks.any(|disk| {
-                let reserve = inner.options.reserve().of(disk.capacity);
+                let reserve = inner.memory.reserve.of(disk.capacity);
                 disk.up
                     && DiskSpace { capacity: disk.capacity, free: disk.free, reserve, ..DiskSpace::default() }
                         .is_nearly_full()

@@ -45,7 +45,7 @@ pub async fn watch(inner: Arc<Inner>) {
             peers_refresh_due = Instant::now() + timer::until_next(SLOW_POLL_INTERVAL);
             let news = inner.peers.lock().news();
             let up = news.into_iter().filter(|node| node.up).flat_map(|node| node.disks);
-            let reserve = inner.options.reserve();
+            let reserve = inner.memory.reserve;
             others = up.map(|disk| (disk.id, SpaceLevel::of(disk.free, reserve.of(disk.capacity)))).collect();
         }
         let mut rooms = others.clone();

@@ -265,8 +265,8 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
             .map_err(|error| Absent::NotThere(DiskFailure::of_system(format!("it cannot be reopened: {error}"))))?;
         let taken: Vec<_> = shared.local_disks().iter().map(|disk| disk.id()).collect();
         let metadata = MetadataDir::locate(&path).map_err(|error| Absent::NotThere(failure_of(error)))?;
-        check_free_space(&path, shared.options.reserve().at(&path))?;
-        check_free_space(&metadata.path(), metadata.reserve(shared.options.reserve()))?;
+        check_free_space(&path, shared.memory.reserve.at(&path))?;
+        check_free_space(&metadata.path(), metadata.reserve(shared.memory.reserve))?;
         let directory = directory::reclaim(&path, shared.cluster, shared.node, &taken).map_err(Absent::NotThere)?;
         let disk = directory.identity.disk;
         pending.run(&shared, disk, &path, &metadata);
