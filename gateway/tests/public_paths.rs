@@ -448,3 +448,9 @@ fn a_routed_row_has_a_handler_field() {
         unreachable!()
     }
 }
+
+#[test]
+fn an_exhaustive_literal_of_stored_compiles() {
+    let _ =
+        |size, md5, checksum, body, since, seal| cairn_gateway::data::Stored { size, md5, checksum, body, since, seal };
+}

@@ -133,6 +133,13 @@ impl DataPath {
     /// `BadDigest`, `InvalidRequest`. Cluster errors: `SlowDown`, `StorageFull`, `ServiceUnavailable`, `InternalError`.
     pub async fn store(&self, group: GroupId, intake: Intake) -> Result<Stored, S3Error> {
         let (source, spec) = intake.split();
+        store::store(&self.0, group, source, spec, self.1).await.map(|(stored, _)| stored)
+    }
+
+    /// Like [`Self::store`], and also returns the digests. They include the CRC64NVME if it was requested or the body is
+    /// an unencrypted part.
+    pub async fn store_with_digests(&self, group: GroupId, intake: Intake) -> Result<(Stored, PartDigests), S3Error> {
+        let (source, spec) = intake.split();
         store::store(&self.0, group, source, spec, self.1).await
     }
 
@@ -148,6 +155,19 @@ impl DataPath {
         key: Option<DataKey>,
     ) -> Result<Stored, S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline, key };
+        store::store(&self.0, group, Source::Stream(stream.boxed()), spec, self.1).await.map(|(stored, _)| stored)
+    }
+
+    /// Like [`Self::store_stream`] for a part, which is never inline. Also returns the part's digests.
+    pub async fn store_part_stream(
+        &self,
+        group: GroupId,
+        stream: impl Stream<Item = Result<Bytes, S3Error>> + Send + 'static,
+        length: u64,
+        checksum: checksum::RequestedChecksum,
+        key: Option<DataKey>,
+    ) -> Result<(Stored, PartDigests), S3Error> {
+        let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline: false, key };
         store::store(&self.0, group, Source::Stream(stream.boxed()), spec, self.1).await
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::command::NewBody;
+use cairn_storage_api::meta::record::PartDigests;
 use cairn_storage_base::queue::Size;
 use cairn_storage_base::request_context::inherit;
 use cairn_storage_base::types::{
@@ -45,7 +46,7 @@ pub(crate) async fn store(
     mut source: Source,
     spec: BodySpec,
     rule: StorageRule,
-) -> Result<Stored, S3Error> {
+) -> Result<(Stored, PartDigests), S3Error> {
     shared.writer.check_second_node()?;
     let new_digests = if spec.may_inline || spec.key.is_some() { Digests::new } else { Digests::of_part };
     let digests = new_digests(spec.sha256.is_some(), spec.checksum.algorithm);
@@ -76,7 +77,7 @@ pub(crate) async fn store(
     };
     metrics::counter!("cairn_received_bytes_total").increment(size);
     let md5 = spec.key.as_ref().map_or(hashes.md5, |key| key.etag(hashes.md5));
-    Ok(Stored { size, md5, checksum: hashes.checksum, crc64: hashes.crc64, body, since, seal })
+    Ok((Stored { size, md5, checksum: hashes.checksum, body, since, seal }, PartDigests { md5, crc64: hashes.crc64 }))
 }
 
 /// Reads a short body into its own buffer, since the incoming pieces may be slices that pin large buffers.

@@ -15,8 +15,6 @@ pub struct Stored {
     pub md5: [u8; 16],
     /// The `FullObject` checksum, if one was requested.
     pub checksum: Option<Checksum>,
-    /// The CRC64NVME, if it was requested or the body is an unencrypted part.
-    pub crc64: Option<[u8; 8]>,
     /// The body's inline bytes or its list of chunks, for the metadata command that makes it visible.
     pub body: NewBody,
     /// A timer started just before the chunks' age in `body` was measured. Adding the two gives their current age,

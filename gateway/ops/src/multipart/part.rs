@@ -30,7 +30,7 @@ pub struct Slot<'a> {
 }
 
 /// Commits the part, replacing any part with the same number.
-pub async fn put(slot: Slot<'_>, stored: Stored) -> Result<PartRecord, S3Error> {
+pub async fn put(slot: Slot<'_>, stored: Stored, digests: PartDigests) -> Result<PartRecord, S3Error> {
     let id = match &stored.body {
         NewBody::Chunks { id, .. } | NewBody::Inline { id, .. } => *id,
         NewBody::Empty => ManifestId::random(),
@@ -43,7 +43,7 @@ pub async fn put(slot: Slot<'_>, stored: Stored) -> Result<PartRecord, S3Error> 
         if !keeps_digests {
             return Either::Left(commands::PutPart { bucket, key, upload, number, id, size, md5, checksum, body });
         }
-        let (digests, head, shared, tail) = (PartDigests { md5, crc64: stored.crc64 }, body, None, NewBody::Empty);
+        let (head, shared, tail) = (body, None, NewBody::Empty);
         Either::Right(StorePart { bucket, key, upload, number, id, size, digests, checksum, head, shared, tail })
     };
     match group::publish(slot.access, slot.opened, stored.body.clone(), stored.since, command).await? {

@@ -76,8 +76,9 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     } else {
         let (data, checksum) = (group::data_path(&access), RequestedChecksum::computed(algorithm));
         let stream = found.stream(&data, from.group);
-        let stored = data.store_stream(opened.group, stream, length, checksum, false, slot.key.clone()).await?;
-        part::put(slot, stored).await?
+        let (stored, digests) =
+            data.store_part_stream(opened.group, stream, length, checksum, slot.key.clone()).await?;
+        part::put(slot, stored, digests).await?
     };
 
     let mut document = Document::new("CopyPartResult");

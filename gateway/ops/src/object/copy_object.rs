@@ -302,7 +302,7 @@ impl Copy<'_> {
         {
             let md5 = object.key.as_ref().map_or(shared.digests.md5, |key| key.etag(shared.digests.md5));
             let (checksum, body, since) = (shared.checksum, NewBody::Empty, Since::now());
-            return Ok((Stored { size, md5, checksum, crc64: None, body, since, seal: None }, Some(shared.chunks)));
+            return Ok((Stored { size, md5, checksum, body, since, seal: None }, Some(shared.chunks)));
         }
         let data = group::data_path(self.access);
         let (stream, checksum) = (found.stream(&data, from.group), RequestedChecksum::computed(algorithm));

@@ -16,7 +16,8 @@ use cairn_storage_api::meta::command::{NewBody, WriteCondition};
 use cairn_storage_api::meta::queries::Lookup;
 use cairn_storage_api::meta::query::{ObjectAnswer, Wanted, WantedBytes};
 use cairn_storage_api::meta::record::{
-    Amount, AnnotationSet, DirectoryEntry, ETag, Label, Quota, Usage, VersionRecord, VersionSelector, Versioning,
+    Amount, AnnotationSet, DirectoryEntry, ETag, Label, PartDigests, Quota, Usage, VersionRecord, VersionSelector,
+    Versioning,
 };
 use cairn_storage_api::meta::{Command, Outcome, Rejection, TypedCommand, queries};
 use cairn_storage_base::request_context::note_failure;
@@ -174,7 +175,7 @@ pub async fn store(
     group: GroupId,
     mut intake: Intake,
     part: Option<(UploadId, u16)>,
-) -> Result<Stored, S3Error> {
+) -> Result<(Stored, PartDigests), S3Error> {
     check_quota(access, intake.length, part).await?;
     let mut is_capped = false;
     if let Some(limit) = intake.limit {
@@ -182,7 +183,7 @@ pub async fn store(
         is_capped = room < limit;
         intake.limit = Some(limit.min(room));
     }
-    data_path(access).store(group, intake).await.map_err(|error| match error.code {
+    data_path(access).store_with_digests(group, intake).await.map_err(|error| match error.code {
         Code::EntityTooLarge if is_capped => rejected(Rejection::QuotaExceeded, access.key()),
         _ => error,
     })

@@ -68,7 +68,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
             .map_err(|rejection| group::rejected_write(rejection, access.key(), &condition))?;
     }
 
-    let stored = group::store(&access, access.entry().group, intake, None).await?;
+    let (stored, _) = group::store(&access, access.entry().group, intake, None).await?;
     let kept = sse::kept(sealing.as_ref(), attributes, stored.seal)?;
     let checksum = sse::kept_checksum(sealing.as_ref().map(Sealing::key).as_ref(), stored.checksum.as_ref())?;
     // Clients verify downloads against an ETag that should be the MD5, so only another kind can be replaced.
