@@ -40,7 +40,7 @@ pub struct WrappedKey {
     pub sealed: Vec<u8>,
 }
 
-/// Who is to own a restored bucket.
+/// The owner of a restored bucket.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Owner {
     /// The owner in the backup, who must be a user of this cluster unless it was root.
