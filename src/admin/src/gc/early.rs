@@ -97,23 +97,42 @@ async fn collect(endpoint: &Endpoint, live: &ProgressBar) -> Result<Vec<String>>
 
 async fn collect_in_groups(endpoint: &Endpoint, live: &ProgressBar) -> Result<Vec<String>> {
     let mut state = endpoint.call_long(routes::early_gc_groups()).await?;
-    let (mut last_progress, mut last_unblocked) = (Instant::now(), Instant::now());
+    let mut progress = GroupProgress::new(Instant::now());
     loop {
-        if state.blockers.is_empty() {
-            last_unblocked = Instant::now();
-            if collecting(&state).next().is_none() || last_progress.elapsed() > GROUP_STALL_TIMEOUT {
-                return Ok(collecting(&state).map(describe_stall).collect());
-            }
-        } else if last_unblocked.elapsed() > BLOCKED_TIMEOUT {
-            return Ok(state.blockers);
+        if let Some(problems) = progress.outcome(&state, Instant::now()) {
+            return Ok(problems);
         }
-        let pending = pending_manifests(&state);
-        live.set_message(format!("Metadata: waiting to collect {}", count(pending, "deleted manifest")));
+        live.set_message(format!("Metadata: waiting to collect {}", count(progress.pending, "deleted manifest")));
         tokio::time::sleep(POLL_INTERVAL).await;
         state = endpoint.call_long(routes::early_gc()).await?;
-        if state.blockers.is_empty() && pending_manifests(&state) < pending {
-            last_progress = Instant::now();
+    }
+}
+
+/// Decides when to stop waiting for the metadata groups.
+struct GroupProgress {
+    /// The manifests that awaited collection at the last poll.
+    pending: u64,
+    last_progress: Instant,
+    last_unblocked: Instant,
+}
+
+impl GroupProgress {
+    fn new(now: Instant) -> Self {
+        Self { pending: 0, last_progress: now, last_unblocked: now }
+    }
+
+    /// Records a poll. Returns `None` to keep waiting, and otherwise the problems that left garbage behind.
+    fn outcome(&mut self, state: &EarlyCollection, now: Instant) -> Option<Vec<String>> {
+        let previous = std::mem::replace(&mut self.pending, pending_manifests(state));
+        if !state.blockers.is_empty() {
+            return (now.duration_since(self.last_unblocked) > BLOCKED_TIMEOUT).then(|| state.blockers.clone());
         }
+        self.last_unblocked = now;
+        if self.pending < previous {
+            self.last_progress = now;
+        }
+        let is_stalled = now.duration_since(self.last_progress) > GROUP_STALL_TIMEOUT;
+        (is_stalled || collecting(state).next().is_none()).then(|| collecting(state).map(describe_stall).collect())
     }
 }
 
@@ -167,21 +186,37 @@ impl DiskStep {
 async fn run_on_disks(endpoint: &Endpoint, live: &ProgressBar, step: DiskStep) -> Result<Vec<String>> {
     let (started, mut status) = step.poll(endpoint, true).await?;
     let mut states = started.clone();
-    let (mut last_progress, mut last_counters) = (Instant::now(), Vec::new());
+    let mut progress = DiskProgress { counters: Vec::new(), last_change: Instant::now() };
     loop {
         let is_busy = |state: &Option<Run>| matches!(state, Some(Run::Waiting | Run::Running));
         let busy: HashSet<_> = states.iter().filter(|(_, state)| is_busy(state)).map(|(disk, _)| disk).collect();
         let busy_disks = status.disks.iter().filter(|disk| busy.contains(&disk.disk));
         let counters: Vec<_> = busy_disks.map(|disk| (disk.checked, disk.freed_bytes)).collect();
-        if counters != last_counters {
-            (last_progress, last_counters) = (Instant::now(), counters);
-        }
-        if busy.is_empty() || last_progress.elapsed() > DISK_STALL_TIMEOUT {
+        if busy.is_empty() || progress.has_stalled(counters, Instant::now()) {
             return Ok(unfinished(step, &started, &states));
         }
         live.set_message(format!("Disks: waiting for the {} of {}", step.name(), count(busy.len() as u64, "disk")));
         tokio::time::sleep(POLL_INTERVAL).await;
         (states, status) = step.poll(endpoint, false).await?;
+    }
+}
+
+/// The pieces checked and the bytes freed by each busy disk.
+type DiskCounters = Vec<(Option<u64>, Option<u64>)>;
+
+/// Decides when to stop waiting for the disks.
+struct DiskProgress {
+    counters: DiskCounters,
+    last_change: Instant,
+}
+
+impl DiskProgress {
+    /// Records a poll, and returns whether no counter has changed for [`DISK_STALL_TIMEOUT`].
+    fn has_stalled(&mut self, counters: DiskCounters, now: Instant) -> bool {
+        if counters != self.counters {
+            *self = Self { counters, last_change: now };
+        }
+        now.duration_since(self.last_change) > DISK_STALL_TIMEOUT
     }
 }
 
@@ -229,6 +264,47 @@ fn explain(error: Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn one_group(garbage_manifests: u64) -> EarlyCollection {
+        let group = GroupCollection { group: 1, round: 1, collecting: garbage_manifests > 0, garbage_manifests };
+        EarlyCollection { blockers: Vec::new(), groups: vec![group], disks: Vec::new() }
+    }
+
+    #[test]
+    fn groups_stall_two_minutes_after_the_last_collected_manifest() {
+        let start = Instant::now();
+        let mut progress = GroupProgress::new(start);
+        let mut poll = |seconds, pending| progress.outcome(&one_group(pending), start + Duration::from_secs(seconds));
+        for (seconds, pending) in [(0, 9), (100, 8), (220, 10)] {
+            assert_eq!(poll(seconds, pending), None, "after {seconds} s");
+        }
+        assert!(poll(221, 10).unwrap()[0].starts_with("metadata group 1 collected nothing for 2m"));
+        assert_eq!(poll(222, 0), Some(Vec::new()));
+    }
+
+    #[test]
+    fn a_blocker_ends_the_run_only_after_fifteen_consecutive_seconds() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let blocked = EarlyCollection { blockers: vec!["no leader".to_owned()], ..one_group(0) };
+        let mut progress = GroupProgress::new(start);
+        assert_eq!(progress.outcome(&blocked, at(15)), None);
+        assert_eq!(progress.outcome(&one_group(9), at(16)), None);
+        assert_eq!(progress.outcome(&blocked, at(31)), None);
+        assert_eq!(progress.outcome(&blocked, at(32)).unwrap(), ["no leader"]);
+    }
+
+    #[test]
+    fn disks_stall_ten_minutes_after_the_last_checked_or_freed_piece() {
+        let start = Instant::now();
+        let mut progress = DiskProgress { counters: Vec::new(), last_change: start };
+        for (seconds, checked, freed, expected) in
+            [(0, 0, 0, false), (601, 1, 0, false), (1202, 1, 9, false), (1802, 1, 9, false), (1803, 1, 9, true)]
+        {
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(progress.has_stalled(vec![(Some(checked), Some(freed))], now), expected, "after {seconds} s");
+        }
+    }
 
     #[test]
     fn a_disk_has_finished_only_if_it_received_the_request_and_completed_it() {
