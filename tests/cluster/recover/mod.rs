@@ -87,27 +87,26 @@ async fn one_node_of_three_continues_alone_after_a_confirmed_recovery_and_grows_
     assert_eq!(cluster.s3().get("left", "key0").await, Some(body(0, 200_000)));
 }
 
-/// While partitioned, the old majority keeps leading all groups on its side. Nothing can prevent that.
+/// While partitioned, the old majority keeps leading all groups on its side. Nothing can prevent that, but a
+/// gateway that reaches both sides must leave it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_returning_old_majority_yields_to_the_recovered_cluster() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.name_nodes();
     cluster.s3().create_bucket("kept").await;
     cluster.s3().put("kept", "before", body(1, 200_000)).await;
-    let addresses = cluster.addresses();
     for node in 0..3 {
         cluster.kill(node);
     }
     let done = recover(&cluster, &["--yes"]);
     assert!(done.status.success(), "{}", text(&done.stderr));
-    let mut lost: Vec<_> = cluster.nodes.drain(1..).collect();
     cluster.network.cut(0, 1);
     cluster.network.cut(0, 2);
-    for node in &mut lost {
-        node.spawn(&addresses);
-    }
-    cluster.restart(0);
+    cluster.restart(1);
+    cluster.restart(2);
     cluster.restart_gateway().await;
+    let lost: Vec<_> = cluster.nodes.drain(1..).collect();
+    cluster.restart(0);
     cluster.wait_until_healthy(Duration::from_secs(40)).await;
     cluster.s3().put("kept", "after", body(2, 200_000)).await;
     let recovered = cluster.status().await.expect("a status");

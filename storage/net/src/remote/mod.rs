@@ -12,6 +12,7 @@ mod level;
 mod meta;
 mod pool;
 mod ranges;
+mod recovered;
 mod report;
 pub mod seeds;
 mod upload;
@@ -117,12 +118,16 @@ async fn connect_unboxed(
             }
         }
     }
-    tasks::CLUSTER_VIEW.spawn((Arc::downgrade(&remote), addresses.to_vec()), refresh_periodically);
+    tasks::CLUSTER_VIEW.spawn((Arc::downgrade(&remote), addresses.to_vec()), follow_cluster);
     let cluster = Arc::new(Cluster(remote));
     Ok(Client::new(cluster.clone(), cluster))
 }
 
-async fn refresh_periodically((remote, addresses): (Weak<Remote>, Vec<String>)) {
+async fn follow_cluster((remote, addresses): (Weak<Remote>, Vec<String>)) {
+    tokio::join!(recovered::watch(remote.clone()), refresh_periodically(remote, addresses));
+}
+
+async fn refresh_periodically(remote: Weak<Remote>, addresses: Vec<String>) {
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
         let Some(remote) = remote.upgrade() else { return };

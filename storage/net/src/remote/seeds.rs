@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_storage_api::client::Client;
 use cairn_storage_api::cluster::diagnosis::{Problem, address_conflict};
-use cairn_storage_base::types::Epoch;
+use cairn_storage_base::types::{Epoch, Relation};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
@@ -48,9 +48,10 @@ pub struct Seeds {
 
 impl Seeds {
     /// Returns the seed to use: the first one whose cluster is established, works, and has several nodes or was restored,
-    /// or else the next best in that order. It is a [mistake](Self::mistake) only if all are.
+    /// or else the next best in that order. It is a [mistake](Self::mistake) only if all are. A seed that has missed
+    /// another's `cairn recover` is never chosen.
     pub fn best(&self) -> Option<&Seed> {
-        self.members.iter().min_by_key(|seed| {
+        self.members.iter().filter(|seed| !self.has_missed_recovery(seed)).min_by_key(|seed| {
             let is_forming = seed.view.map.epoch == Epoch(0);
             let is_provisional = seed.formation == Formation::Provisional;
             (
@@ -61,6 +62,12 @@ impl Seeds {
                 !seed.is_deliberate(),
             )
         })
+    }
+
+    fn has_missed_recovery(&self, seed: &Seed) -> bool {
+        let own = &seed.view.map;
+        let mut maps = self.members.iter().map(|other| &other.view.map);
+        maps.any(|other| other.cluster == own.cluster && own.generation.of(&other.generation) == Relation::Newer)
     }
 
     /// Returns the problem if `seed` formed its cluster by mistake, as it reports itself or as another cluster shows.

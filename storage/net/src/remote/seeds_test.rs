@@ -1,6 +1,7 @@
 use cairn_storage_api::cluster::report::AddressConflict;
 use cairn_storage_base::types::{
-    ClusterId, ClusterMap, DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry, NodeId, ROOT_GROUP, ReplicaId,
+    ClusterId, ClusterMap, DiskEntry, DiskId, DiskState, GroupEntry, NodeEntry, NodeId, ROOT_GROUP, Recovered,
+    ReplicaId,
 };
 
 use super::*;
@@ -42,5 +43,17 @@ fn a_single_node_yields_only_if_it_is_not_established_and_the_evidence_is_agains
         assert!(seeds.reason_to_avoid(seeds.best().unwrap(), &[]).is_none(), "{case}");
         let gateway_leaves = best == "seed2" && !seeds.members[0].formation.is_established();
         assert_eq!(seeds.reason_to_avoid(&seeds.members[0], &[]).is_some(), gateway_leaves, "{case}");
+    }
+}
+
+#[test]
+fn a_recovered_node_is_preferred_to_the_old_majority_of_its_own_cluster() {
+    for (cluster, nodes_of_best) in [(1, 1), (2, 3)] {
+        let mut recovered = seed(cluster, &[1], &[1], Formation::Established);
+        let map = Arc::make_mut(&mut recovered.view.map);
+        map.generation = map.generation.next(Recovered { id: 7, last: Epoch(1), first: Epoch(10) });
+        let majority = seed(1, &[1, 2, 3], &[2, 3], Formation::Established);
+        let seeds = Seeds { members: vec![majority, recovered], failures: Vec::new() };
+        assert_eq!(seeds.best().unwrap().view.map.nodes.len(), nodes_of_best);
     }
 }
