@@ -11,6 +11,7 @@ import pytest
 from botocore.exceptions import ClientError
 from conftest import BINARY
 from server_process import servers
+from slow_transfers import begin_upload
 from test_rclone import environment, mount  # noqa: F401
 from tools import eventually, run
 
@@ -152,6 +153,16 @@ def test_space_returns_on_a_small_volume_without_holes(server, volume):
     eventually(lambda: shutil.disk_usage(disk).free >= before + 28 * MIB)
     for number in (0, 9):
         assert s3.get_object(Bucket="bucket", Key=str(number))["Body"].read() == bodies[number]
+
+
+@pytest.mark.full
+def test_an_upload_waits_for_the_space_of_one_that_was_just_dropped(server, volume):
+    disk = volume(256)
+    s3 = start(server, disk)
+    with begin_upload(s3, "bucket", "dropped", 100 * MIB) as connection:
+        connection.send(os.urandom(90 * MIB))
+        eventually(lambda: sum(file.stat().st_blocks for file in disk.glob("data/chunks/segments/*")) * 512 > 80 * MIB)
+    s3.put_object(Bucket="bucket", Key="key", Body=os.urandom(80 * MIB))
 
 
 @pytest.fixture

@@ -97,6 +97,41 @@ async fn an_upload_to_a_full_disk_waits_only_while_space_is_being_freed() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_sweep_is_expected_for_an_abandoned_upload_but_not_for_a_refused_one() {
+    for is_abandoned in [false, true] {
+        let (fake, path) = cluster();
+        let limit = if is_abandoned { MINUTE / 12 } else { MINUTE };
+        let _ = tokio::join!(tokio::time::timeout(limit, upload(&path, MINUTE / 6)), async {
+            sleep(Duration::from_secs(1)).await;
+            fake.faults(0, |faults| faults.put_error = Some(DiskError::Full));
+        });
+        sleep(Duration::from_secs(1)).await;
+        assert!(fake.commands.lock().is_empty());
+        upload(&path, Duration::ZERO).await.unwrap_err();
+        let expected = Vec::from_iter(is_abandoned.then_some((GROUP, Command::Garbage(GarbageCommand::ExpectSweep))));
+        assert_eq!(*fake.commands.lock(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn uploads_that_queue_for_memory_do_not_each_wait_in_turn() {
+    let ((fake, _), began) = (cluster(), Instant::now());
+    let path = fake.path(DataSettings { chunk_size: CHUNK, pool_bytes: 4 << 20, ..DataSettings::default() });
+    fake.faults(0, |faults| faults.put_error = Some(DiskError::Full));
+    fake.garbage.lock().rounds.swept_by = u64::MAX;
+    tokio::spawn(async move {
+        loop {
+            sleep(ROUND_TIME).await;
+            fake.garbage.lock().rounds.current += 1;
+        }
+    });
+    for result in futures::future::join_all((0..200).map(|_| upload(&path, Duration::ZERO))).await {
+        assert_eq!(result.err(), Some(Code::SlowDown));
+    }
+    assert!(began.elapsed() < MINUTE, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_disk_does_not_delay_a_repeated_commit_beyond_its_rounds() {
     let fake = Fake::new(3);
     let path = fake.path(DataSettings::default());

@@ -38,7 +38,7 @@ pub(crate) async fn restore_chunk(
     if hash != id.hash {
         return Err(S3Error::with(Code::BadDigest, format!("The bytes do not have the hash of chunk {id}.")));
     }
-    let written = shared.writer.write(id, pieces, stored_len, parity).await?;
+    let written = shared.writer.write(id, pieces, stored_len, parity, tokio::time::Instant::now()).await?;
     shared.protector.protect_restored(id, written.sought());
     let (body, _) = shared.writer.body(vec![written], shared.settings.disk_timeout).await?;
     let NewBody::Chunks { acknowledged, homes, .. } = body else { return Err(Code::InternalError.into()) };

@@ -1,13 +1,14 @@
 //! Lets a write that found the disks full wait while garbage collection is freeing space.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
-use cairn_storage_api::meta::garbage::Rounds;
-use cairn_storage_base::types::GroupId;
+use cairn_storage_api::meta::garbage::{ExpectSweep, Rounds};
+use cairn_storage_base::types::{GroupId, Level};
 use futures::future::{BoxFuture, join_all};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,11 +24,19 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// A group whose round lasts this long while writes wait is blocked, as by a voter that is down.
 const STALL_TIME: Duration = Duration::from_secs(15);
+/// How long an abandoned upload is remembered. The disks announce older chunks themselves.
+const ABANDONED_TIME: Duration = Duration::from_secs(60);
+/// How long it takes the uploads that were queued behind a refused write to reach the disks.
+const QUEUE_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) struct SpaceWait {
     client: Client,
     rounds: Arc<KnownRounds>,
     last_check: Mutex<Option<Check>>,
+    /// When an upload last left chunks in each group, unless the group has been told.
+    abandoned: parking_lot::Mutex<HashMap<GroupId, Instant>>,
+    /// The latest wait that reached [`MAX_WAIT`].
+    expired: parking_lot::Mutex<Option<Range<Instant>>>,
 }
 
 struct Check {
@@ -38,7 +47,20 @@ struct Check {
 
 impl SpaceWait {
     pub(crate) fn new(client: Client, rounds: Arc<KnownRounds>) -> Self {
-        Self { client, rounds, last_check: Mutex::default() }
+        let (last_check, abandoned, expired) = Default::default();
+        Self { client, rounds, last_check, abandoned, expired }
+    }
+
+    /// Records that an upload has left chunks behind, so that writes to full disks wait for their sweep.
+    pub(crate) fn note_abandoned(&self, group: GroupId) {
+        self.abandoned.lock().insert(group, Instant::now());
+    }
+
+    /// Returns since when an upload that `began` has been waiting, if a write that held memory ahead of it has just been
+    /// refused. Otherwise, the waits of queued uploads would add up.
+    pub(crate) fn queued_since(&self, began: Instant) -> Option<Instant> {
+        let expired = self.expired.lock().clone()?;
+        (began < expired.end && expired.end.elapsed() < QUEUE_TIME).then(|| began.max(expired.start))
     }
 
     /// Implements `DataPath::wait_for_space`.
@@ -49,18 +71,29 @@ impl SpaceWait {
                 return Err(Code::StorageFull.into());
             }
             metrics::counter!("cairn_space_waits_total").increment(since.is_none().into());
-            if since.get_or_insert_with(Instant::now).elapsed() >= MAX_WAIT {
+            let since = *since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= MAX_WAIT {
+                *self.expired.lock() = Some(since..Instant::now());
                 // Rounds also pass in vain, while downloads hold all deleted objects.
                 let is_sweeping = |rounds: Rounds| rounds.current < rounds.swept_by;
                 if !self.client.map().metadata_groups().any(|group| is_sweeping(self.rounds.of(group))) {
                     return Err(Code::StorageFull.into());
                 }
-                let message = "The disks are full, and the space of deleted objects is being freed. Please try again.";
+                let message = "The disks are full, and garbage collection has not freed enough yet. Please try again. If \
+                               this continues, `cairn status` shows what holds the space, and how to free it.";
                 return Err(S3Error::with(Code::SlowDown, message));
             }
             sleep(RETRY_PAUSE).await;
             Ok(())
         })
+    }
+
+    async fn announce_abandoned(&self, group: GroupId) {
+        let abandoned = self.abandoned.lock().remove(&group);
+        if abandoned.is_some_and(|at| at.elapsed() < ABANDONED_TIME) && self.client.level() >= Level::V6 {
+            // If this fails, writes are refused until the sweep, instead of waiting for it.
+            let _ = self.client.submit(group, ExpectSweep {}).await;
+        }
     }
 
     async fn is_space_coming(&self) -> bool {
@@ -71,7 +104,11 @@ impl SpaceWait {
             let groups: Vec<GroupId> = self.client.map().metadata_groups().collect();
             let collecting = join_all(groups.into_iter().map(|group| async move {
                 let before = recent.and_then(|check| check.collecting.get(&group).copied());
-                let Ok(Ok(state)) = timeout(CHECK_TIMEOUT, self.rounds.fetch(group, Vec::new())).await else {
+                let state = async {
+                    self.announce_abandoned(group).await;
+                    self.rounds.fetch(group, Vec::new()).await
+                };
+                let Ok(Ok(state)) = timeout(CHECK_TIMEOUT, state).await else {
                     return Some((group, before?));
                 };
                 let unchanged = before.filter(|(round, _)| *round == state.rounds.current);

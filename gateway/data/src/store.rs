@@ -358,6 +358,18 @@ struct Writes {
     kept: (Since, Option<AbortOnDropHandle<()>>),
     touch_interval_ms: u64,
     protection: Arc<Protection>,
+    began: Instant,
+    /// Whether the disks have refused a chunk.
+    was_refused: bool,
+}
+
+impl Drop for Writes {
+    fn drop(&mut self) {
+        // On a disk that is really full, refused uploads would keep waiting for each other's chunks.
+        if self.collect_finished().is_ok() && !self.was_refused && !self.done.is_empty() {
+            self.shared.writer.space.note_abandoned(self.group);
+        }
+    }
 }
 
 impl Writes {
@@ -373,6 +385,8 @@ impl Writes {
             done: Vec::new(),
             kept,
             touch_interval_ms,
+            began: Instant::now(),
+            was_refused: false,
         }
     }
 
@@ -400,7 +414,7 @@ impl Writes {
             self.wait_for_one().await?;
         }
         let (shared, group, place) = (self.shared.clone(), self.group, self.started);
-        let protection = self.protection.clone();
+        let (protection, began) = (self.protection.clone(), self.began);
         self.started += 1;
         self.tasks.spawn(inherit(async move {
             let Hashed { hash, pieces, is_compressed } = hashed.await.map_err(|_| Code::InternalError)?;
@@ -408,7 +422,7 @@ impl Writes {
             if !shared.pool.is_contended() {
                 shared.reader.recent.keep(id, &pieces);
             }
-            let written = shared.writer.write(id, pieces, length, parity).await?;
+            let written = shared.writer.write(id, pieces, length, parity, began).await?;
             protection.add(written.sought());
             Ok((place, if is_compressed { written.compressed() } else { written }))
         }));
@@ -447,6 +461,7 @@ impl Writes {
             tracing::error!(%error, "chunk write task panicked or was cancelled");
             Code::InternalError
         })?;
+        self.was_refused |= written.is_err();
         self.done.push(written?);
         Ok(())
     }
@@ -457,7 +472,7 @@ impl Writes {
             self.wait_for_one().await?;
         }
         self.done.sort_unstable_by_key(|(place, _)| *place);
-        Ok(self.done.into_iter().map(|(_, written)| written).collect())
+        Ok(self.done.drain(..).map(|(_, written)| written).collect())
     }
 }
 

@@ -194,6 +194,7 @@ impl Writer {
         data: Vec<Bytes>,
         len: u32,
         parity: Option<Reservation>,
+        upload_began: Instant,
     ) -> Result<Written, S3Error> {
         let stored_len = u32::try_from(data.iter().map(Bytes::len).sum::<usize>()).map_err(|_| Code::InternalError)?;
         let _timer = Timer::start(Phase::Chunks);
@@ -218,7 +219,7 @@ impl Writer {
             let held = held.min(scheme.width() as u32 * payload);
             (form, naming::assigned(&map, self.place, &id, form), puts.stored.clone(), held, Rest::Shards(puts))
         } else {
-            let mut full_since = None;
+            let mut full_since = self.space.queued_since(upload_began);
             let (homes, fan) = loop {
                 if map.copies() == 0 {
                     return Err(Code::ServiceUnavailable.into());

@@ -87,7 +87,10 @@ impl Puts {
 
     fn note(&mut self, (disk, id): Piece, error: DiskError) {
         metrics::counter!("cairn_chunk_write_failures_total").increment(1);
-        tracing::warn!(%disk, chunk = %id, %error, "failed to write a chunk to a disk");
+        // Status reports a full disk, and each write that waits for space would repeat this line.
+        if !matches!(error, DiskError::Full) {
+            tracing::warn!(%disk, chunk = %id, %error, "failed to write a chunk to a disk");
+        }
         note_failure(format_args!("disk {disk}: {error}"));
         self.was_busy |= matches!(error, DiskError::Busy);
         self.full.extend(matches!(error, DiskError::Full).then_some(disk));

@@ -136,7 +136,9 @@ async fn chunks_beyond_the_limit_queue_in_the_gateway_and_a_small_one_overtakes_
     let (writer, block) = (fake.path(settings()).0.writer.clone(), Bytes::from(vec![0; BLOCK]));
     let write = |number: u8, blocks: usize| {
         let (writer, data, id) = (writer.clone(), vec![block.clone(); blocks], ChunkId::of(GROUP, &[number]));
-        tokio::spawn(async move { writer.write(id, data, (blocks * BLOCK) as u32, None).await.err().map(|it| it.code) })
+        tokio::spawn(async move {
+            writer.write(id, data, (blocks * BLOCK) as u32, None, Instant::now()).await.err().map(|it| it.code)
+        })
     };
     let large: Vec<_> = (0..CHUNKS).map(|number| write(number, 8)).collect();
     sleep(Duration::from_secs(1)).await;
