@@ -14,6 +14,8 @@ bodies! {
         Garbage,
         /// Copies and shards that nothing references, as of each disk's last scan.
         MarkedChunks,
+        /// The chunks that no other kind accounts for. Listed only if they are a large part of all chunks.
+        UnreferencedChunks,
         /// Everything on the disks' file systems except chunks and metadata.
         OtherFiles,
         #[serde(other)]
@@ -54,6 +56,7 @@ impl SpaceKind {
             Self::Uploads => "unfinished uploads",
             Self::Garbage => "garbage",
             Self::MarkedChunks => "chunks marked for deletion",
+            Self::UnreferencedChunks => "recent garbage or uploads in progress",
             Self::OtherFiles => "other files",
             Self::Unknown => "other data",
         }

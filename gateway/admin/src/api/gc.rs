@@ -126,7 +126,9 @@ pub async fn early_status(client: &Client, start: bool) -> Result<EarlyCollectio
         disks.push(DiskSweep { disk: id.to_string(), sweep });
     }
     if states.iter().flatten().any(|state| state.is_held_for_backup && state.deleted_manifests > 0) {
-        blockers.push("a running backup holds the deleted data: wait until it ends, or stop it".to_owned());
+        blockers.push(
+            "a running backup holds the deleted data: wait for its end, or for five minutes after a kill".to_owned(),
+        );
     }
     for (GroupId(group), state) in map.metadata_groups().zip(states) {
         match state {

@@ -32,6 +32,7 @@ fn name(kind: SpaceKind) -> &'static str {
         SpaceKind::Uploads => t("Unfinished uploads"),
         SpaceKind::Garbage => t("Garbage"),
         SpaceKind::MarkedChunks => t("Chunks marked for deletion"),
+        SpaceKind::UnreferencedChunks => t("Recent garbage or uploads in progress"),
         SpaceKind::OtherFiles => t("Other files"),
         SpaceKind::Unknown => t("unknown"),
     }

@@ -59,6 +59,7 @@ pub struct Analysis<'a> {
     /// The disks whose voters keep early collection waiting.
     late_voters: Vec<DiskId>,
     file_systems: Vec<FileSystem>,
+    chunk_bytes: u64,
     have_all_disks_reported: bool,
 }
 
@@ -82,12 +83,22 @@ impl<'a> Analysis<'a> {
         }
         let (collects_early, file_systems) = (level >= Level::V6, file_systems.into_values().collect());
         let late_voters = if collects_early { facts.late_voters() } else { Vec::new() };
-        Self { facts, collects_early, is_backup_running, late_voters, file_systems, have_all_disks_reported }
+        let chunk_bytes = spaces.chunk_bytes();
+        Self {
+            facts,
+            collects_early,
+            is_backup_running,
+            late_voters,
+            file_systems,
+            chunk_bytes,
+            have_all_disks_reported,
+        }
     }
 
     /// Returns every kind of data, with its size and the way to free it.
-    pub fn holders(&self, Measurement { usage, marked_chunks }: &Measurement) -> Vec<SpaceHolder> {
+    pub fn holders(&self, measurement: &Measurement) -> Vec<SpaceHolder> {
         const UNKNOWN: (u64, SizeBound) = (0, SizeBound::Unknown);
+        let Measurement { usage, marked_chunks } = measurement;
         let counted = |size: Measured| match size {
             Measured::UNKNOWN => UNKNOWN,
             Measured { bytes, is_partial } => (bytes, if is_partial { SizeBound::AtLeast } else { SizeBound::Exact }),
@@ -112,9 +123,32 @@ impl<'a> Analysis<'a> {
                 if self.have_all_disks_reported { (other_files, SizeBound::AtMost) } else { UNKNOWN },
             ),
         ];
+        let unreferenced = self.unreferenced(measurement);
         sizes
+            .into_iter()
+            .chain(unreferenced.map(|bytes| (SpaceKind::UnreferencedChunks, (bytes, SizeBound::AtLeast))))
             .map(|(kind, (bytes, bound))| SpaceHolder { kind, bytes, bound, action: self.action(kind).to_owned() })
-            .into()
+            .collect()
+    }
+
+    /// Returns a lower bound of the chunks that nothing accounts for, before redundancy. The sizes are not measured at one
+    /// instant, and encryption adds a little, so a small difference means nothing.
+    fn unreferenced(&self, Measurement { usage, marked_chunks }: &Measurement) -> Option<u64> {
+        let known = usage.all_versions + usage.history + usage.deleted_buckets + usage.uploads + usage.garbage;
+        // Short chunks are stored as copies under every scheme.
+        let copies = self.facts.overview.map.copies().max(1) as u64;
+        let least = |bytes: u64| self.without_redundancy(bytes).min(bytes / copies);
+        let bytes = least(self.chunk_bytes.saturating_sub(marked_chunks.bytes)).saturating_sub(known.bytes);
+        (!known.is_partial && bytes > least(self.chunk_bytes) / MAX_RATIO).then_some(bytes)
+    }
+
+    fn without_redundancy(&self, bytes: u64) -> u64 {
+        let map = &self.facts.overview.map;
+        let (stored, data) = match map.layout.form_for(u32::MAX) {
+            Form::Copies => (map.copies().max(1), 1),
+            Form::Shards(scheme) => (scheme.width(), scheme.data()),
+        };
+        bytes / stored as u64 * data as u64
     }
 
     /// Returns sentences that name the main holders of space and the ways to free it, without any size, bucket or disk.
@@ -172,21 +206,20 @@ impl<'a> Analysis<'a> {
 
     /// Returns the kinds of Cairn's own data that are known to be large, the largest first, and those that may be.
     fn rank(&self, mut holders: Vec<SpaceHolder>) -> (Vec<SpaceKind>, Vec<SpaceKind>) {
-        let map = &self.facts.overview.map;
-        let (stored, data) = match map.layout.form_for(u32::MAX) {
-            Form::Copies => (map.copies().max(1), 1),
-            Form::Shards(scheme) => (scheme.width(), scheme.data()),
-        };
+        let own = self.file_systems.iter().map(|it| it.own).fold(0, u64::saturating_add);
+        let stored = if self.have_all_disks_reported { self.without_redundancy(own) } else { u64::MAX };
         let size = |holder: &SpaceHolder| match holder.kind {
-            SpaceKind::MarkedChunks => holder.bytes / stored as u64 * data as u64,
+            SpaceKind::MarkedChunks => self.without_redundancy(holder.bytes),
             _ => holder.bytes,
         };
         holders.retain(|holder| holder.kind != SpaceKind::OtherFiles && !holder.is_empty());
         holders.sort_by_key(|holder| Reverse(size(holder)));
-        let threshold = holders.first().map_or(0, size) / MAX_RATIO;
+        let threshold = holders.first().map_or(0, size).min(stored) / MAX_RATIO;
         let (mut main, mut possible) = (Vec::new(), Vec::new());
         for holder in &holders {
             match (holder.bound, size(holder) >= threshold) {
+                // A kind that exceeds all stored data is shared or compressed, so deleting it may free nothing.
+                _ if holders.len() > 1 && size(holder) > stored => possible.push(holder.kind),
                 (SizeBound::Exact | SizeBound::AtLeast, true) => main.push(holder.kind),
                 (SizeBound::Exact | SizeBound::AtMost, false) => {}
                 _ => possible.push(holder.kind),
@@ -203,16 +236,21 @@ impl<'a> Analysis<'a> {
             SpaceKind::DeletedBuckets => "Purge deleted buckets with `cairn bucket purge`.",
             SpaceKind::Uploads => "Abort unfinished uploads with `cairn rm --incomplete` or a lifecycle rule.",
             SpaceKind::OtherFiles => {
-                "Remove other programs' files. Cairn's logs count too, as do deleted chunks without hole punching."
+                "Remove other programs' files. Cairn's logs and ballast count too, as do deleted chunks without hole \
+                 punching."
             }
             SpaceKind::Garbage if self.is_backup_running => "A running backup keeps the garbage until it ends.",
-            SpaceKind::Garbage | SpaceKind::MarkedChunks => match (self.collects_early, self.late_voters.is_empty()) {
-                (true, true) => {
-                    "Garbage that no object shares is freed on nearly full disks, or by `cairn gc run --now`."
+            SpaceKind::Garbage | SpaceKind::MarkedChunks | SpaceKind::UnreferencedChunks => {
+                match (self.collects_early, self.late_voters.is_empty()) {
+                    (true, true) => {
+                        "Garbage that no object or download uses is freed on nearly full disks, or by `cairn gc run --now`."
+                    }
+                    (true, false) => {
+                        "Garbage is not freed early until the metadata voters that are down or lag are back."
+                    }
+                    (false, _) => "Garbage is freed after the grace time, or when needed after `cairn upgrade finish`.",
                 }
-                (true, false) => "Garbage is not freed early until the metadata voters that are down or lag are back.",
-                (false, _) => "Garbage is freed after the grace time, or when needed after `cairn upgrade finish`.",
-            },
+            }
         }
     }
 }

@@ -48,7 +48,8 @@ pub(super) async fn run(endpoint: Endpoint, yes: bool) -> Result<()> {
     let marked = ByteSize(before.disks.iter().filter_map(|disk| disk.condemned_bytes).sum());
     let plan = format!(
         "This permanently frees {} of deleted objects, and {marked} that the disks have marked as garbage, without \
-         waiting for the grace time. Data that other objects share is kept.",
+         waiting for the grace time. It also frees any leftovers of failed uploads and interrupted runs. Data that \
+         other objects share is kept.",
         amount(&deleted)
     );
     if must_ask(yes) {

@@ -318,7 +318,10 @@ fn a_full_disk_names_the_largest_holders_and_other_files_only_if_they_are_on_it(
         (40, "other files, unfinished uploads and history. Remove"),
         (1, "other files. Remove"),
     ] {
-        let status = when_full(usage, |seen| disk_space(seen, 5).chunk_bytes = chunks * GIB);
+        let status = when_full(usage, |seen| {
+            disk_space(seen, 4).chunk_bytes = 50 * GIB;
+            disk_space(seen, 5).chunk_bytes = chunks * GIB;
+        });
         assert_reports(&status, "disk-full", &format!("mostly held by {holders}"));
     }
     let shared = when_full(usage, |seen| {
@@ -328,6 +331,21 @@ fn a_full_disk_names_the_largest_holders_and_other_files_only_if_they_are_on_it(
         }
     });
     assert_eq!(held_by(&shared, SpaceKind::OtherFiles), (10 * GIB, SizeBound::AtMost));
+}
+
+#[test]
+fn the_chunks_of_failed_uploads_are_not_blamed_on_objects() {
+    let status = when_full(SpaceUsage { all_versions: Measured::exact(GIB), ..SpaceUsage::default() }, |_| {});
+    let (bytes, bound) = held_by(&status, SpaceKind::UnreferencedChunks);
+    assert!(bound == SizeBound::AtLeast && (16 * GIB..=65 * GIB).contains(&bytes), "{bytes}");
+    assert_reports(&status, "disk-full", "mostly held by recent garbage or uploads in progress. Garbage");
+}
+
+#[test]
+fn old_versions_that_share_their_chunks_do_not_hide_the_objects() {
+    let [all_versions, old_versions] = [666 * GIB, 600 * GIB].map(Measured::exact);
+    let status = when_full(SpaceUsage { all_versions, old_versions, ..SpaceUsage::default() }, |_| {});
+    assert_reports(&status, "disk-full", "held by objects, and possibly by old versions.");
 }
 
 #[test]
