@@ -22,6 +22,8 @@ use crate::{World, early};
 const STEP: u32 = 1000;
 /// Pause between two garbage collection commands.
 const PAUSE: Duration = Duration::from_millis(20);
+/// The longest pause while a disk is nearly full. Released history becomes garbage only in the next pass.
+const FULL_DISK_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of commands before moving on to the next Raft group or deleted bucket.
 const MAX_STEPS: usize = 300;
 /// Hints also cover the manifests that become due within this many milliseconds, while the command is on its way.
@@ -41,6 +43,7 @@ async fn collect_groups(world: Arc<dyn World>, hints: &Hints) {
     loop {
         let rest = match is_behind {
             true => PAUSE,
+            false if early::needs_space(&*world) => grace(&*world).collect_every().min(FULL_DISK_INTERVAL),
             false => grace(&*world).collect_every(),
         };
         tokio::time::sleep(rest).await;

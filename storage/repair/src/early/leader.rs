@@ -6,11 +6,11 @@ use std::time::Duration;
 use cairn_storage_api::client::ServiceError;
 use cairn_storage_api::meta::garbage::{self, ROUND_TIME};
 use cairn_storage_base::timer;
-use cairn_storage_base::types::{DiskState, GroupId, Level, UnixMillis};
+use cairn_storage_base::types::{GroupId, Level, UnixMillis};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::{POLL_INTERVAL, is_nearly_full};
+use super::{POLL_INTERVAL, needs_space};
 use crate::World;
 use crate::hints::Hints;
 
@@ -39,9 +39,7 @@ pub async fn lead(world: &dyn World, hints: &Hints) {
         let map = client.map();
         let led = map.metadata_groups().filter(|group| world.leads(*group));
         leaders = led.map(|group| (group, leaders.remove(&group).unwrap_or_default())).collect();
-        let needs_space = !leaders.is_empty()
-            && (map.disks.iter())
-                .any(|disk| disk.state == DiskState::Active && client.is_up(disk.id) && is_nearly_full(world, disk.id));
+        let needs_space = !leaders.is_empty() && needs_space(world);
         let steps = leaders.iter_mut().map(|(group, leader)| async move {
             leader.step(world, hints, *group, needs_space).await.unwrap_or_else(|error| {
                 tracing::debug!(%group, %error, "early garbage collection failed; will retry");
