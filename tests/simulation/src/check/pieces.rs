@@ -122,18 +122,19 @@ pub fn observe(disk: &'static Disk, segment: u64, change: Change<'_>) {
 
 /// Records an object whose upload has just been acknowledged, and checks that it is durable.
 pub fn acknowledge(key: &str, body: &[u8], chunk_len: usize) {
-    add_object(key, body, chunk_len, 1);
+    add_object(key, body, chunk_len, false);
 }
 
-/// Records a copy, and checks that its chunks exist. It may share them with its source, along with any pending repair.
+/// Records a copy, and checks that its new chunks are durable. The others must exist, but may still await repair.
 pub fn acknowledge_copy(key: &str, body: &[u8], chunk_len: usize) {
-    add_object(key, body, chunk_len, 0);
+    add_object(key, body, chunk_len, true);
 }
 
-fn add_object(key: &str, body: &[u8], chunk_len: usize, node_failures: usize) {
+fn add_object(key: &str, body: &[u8], chunk_len: usize, is_copy: bool) {
     let mut ledger = LEDGER.lock();
     let chunks: Vec<Hash> = body.chunks(chunk_len).map(|chunk| blake3::hash(chunk).into()).collect();
     for chunk in &chunks {
+        let node_failures = usize::from(!is_copy || !ledger.protected.contains_key(chunk));
         if ledger.tolerance(chunk, |record| record.is_synced.then_some(record.disk.host)) < Some(node_failures) {
             fail!("durability: when it is acknowledged, {}", ledger.describe(key, chunk));
         }
