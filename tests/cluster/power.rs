@@ -77,7 +77,7 @@ fn load(volume: &mut Volume, inode: u64, from: &Path) {
             file.read_exact_at(&mut bytes, at.start).expect("it is read");
             written_pages(&bytes, at.start, |page, at| volume.write(inner, at, page).expect("it is written"));
         }
-        volume.allocate(inner, metadata.len()).expect("it has its length");
+        volume.truncate(inner, metadata.len()).expect("it has its length");
         volume.sync_file(inner).expect("it is synced");
     }
     volume.sync_directory(inode).expect("it is synced");
