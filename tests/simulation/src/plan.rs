@@ -128,7 +128,8 @@ impl Plan {
         let kinds = if overrides.faults.is_empty() { kinds } else { overrides.faults };
         let grace = overrides.grace.unwrap_or(Duration::from_secs(if random_ratio(1, 50) { 3600 } else { 30 }));
         let collects_early = overrides.early || (overrides.grace.is_none() && seed % 8 == 7);
-        let loses_majority = collects_early && random();
+        // Every second of those seeds, so that a short search cannot miss it by chance.
+        let loses_majority = collects_early && seed % 2 != seed / 8 % 2;
         Self {
             seed,
             nodes,
