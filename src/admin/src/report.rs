@@ -147,6 +147,11 @@ fn space(Space { logical_bytes, physical_bytes, unreduced_bytes }: Space) -> Str
 /// Empty for a gateway of an older release.
 fn space_holders(holders: &[SpaceHolder]) -> String {
     let mut rows = String::new();
+    let width = holders
+        .iter()
+        .filter(|holder| !holder.is_empty())
+        .map(|holder| holder.kind.label().len() + 2)
+        .fold(28, usize::max);
     for holder in holders.iter().filter(|holder| !holder.is_empty()) {
         let size = match (holder.bound, ByteSize(holder.bytes)) {
             (SizeBound::Exact, size) => size.to_string(),
@@ -154,9 +159,9 @@ fn space_holders(holders: &[SpaceHolder]) -> String {
             (SizeBound::AtMost, size) => format!("at most {size}"),
             (SizeBound::Unknown, _) => "unknown".to_owned(),
         };
-        rows += &format!("{:<28}{size:<21}{}\n", holder.kind.label(), holder.action);
+        rows += &format!("{:<width$}{size:<21}{}\n", holder.kind.label(), holder.action);
     }
-    if rows.is_empty() { rows } else { format!("\n{:<28}{:<21}TO FREE IT\n{rows}", "SPACE HELD BY", "SIZE") }
+    if rows.is_empty() { rows } else { format!("\n{:<width$}{:<21}TO FREE IT\n{rows}", "SPACE HELD BY", "SIZE") }
 }
 
 fn duration(seconds: u64) -> humantime::FormattedDuration {
