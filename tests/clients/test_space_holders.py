@@ -88,7 +88,11 @@ def test_storage_full_names_other_programs_files(mount, new_node):
     node, volume = new_node(0), mount("128M")
     bucket = start_small(node, volume)
     size = (volume / "filler").write_bytes(bytes(shutil.disk_usage(volume).free - 12 * MIB))
-    status = node.wait_for(reports("mostly held by other files."))
-    [other] = (holder["bytes"] for holder in status["space_holders"] if holder["kind"] == "other-files")
-    assert size <= other == pytest.approx(shutil.disk_usage(volume).used, abs=8 * MIB)
+
+    def has_measured_the_whole_filler(status):
+        [other] = (holder["bytes"] for holder in status["space_holders"] if holder["kind"] == "other-files")
+        return size <= other == pytest.approx(shutil.disk_usage(volume).used, abs=8 * MIB)
+
+    node.wait_for(has_measured_the_whole_filler)
+    node.wait_for(reports("mostly held by other files."))
     eventually(lambda: "mostly held by other files. Remove other programs' files" in fill(bucket))
