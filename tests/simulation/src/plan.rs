@@ -125,6 +125,8 @@ impl Plan {
         // With few kinds, each one meets the others often.
         let kinds = (0..pick(&[2, 4, 8, 30])).map(|_| pick(Fault::value_variants()));
         let kinds = kinds.chain(random_ratio(1, 3).then_some(Fault::Split)).collect();
+        // A stale read needs both sides of a partition to keep working, which other faults tend to prevent.
+        let kinds = if seed % 8 == 5 { vec![Fault::Split] } else { kinds };
         let kinds = if overrides.faults.is_empty() { kinds } else { overrides.faults };
         let grace = overrides.grace.unwrap_or(Duration::from_secs(if random_ratio(1, 50) { 3600 } else { 30 }));
         let collects_early = overrides.early || (overrides.grace.is_none() && seed % 8 == 7);
