@@ -142,3 +142,47 @@ async fn a_listing_yields_each_chunk_once_whatever_hides_its_header() {
     assert_eq!(found, Vec::from_iter(0..CHUNKS));
     close(store).await;
 }
+
+#[tokio::test]
+async fn the_rebuild_of_a_missing_index_resumes_after_a_power_failure() {
+    let (dir, disk, store) = filled().await;
+    close(store).await;
+    std::fs::remove_dir_all(index_path(dir.path())).unwrap();
+    // The directory's fsync, and then two fsyncs and a truncation for each of three segments.
+    disk.crash_after(1 + 3 * 3);
+    assert!(ChunkStore::open(dir.path(), options(&disk)).is_err());
+    let disk = disk.crash();
+    let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
+    assert_eq!((disk.syncs(), store.usage().chunks), (2 * 3, u64::from(CHUNKS)), "only three segments were left");
+    for number in 0..CHUNKS {
+        store.inspect(id(number)).await.unwrap();
+    }
+    close(store).await;
+}
+
+#[tokio::test]
+async fn a_partial_index_is_not_resumed_after_the_store_was_used() {
+    let (dir, disk, store) = filled().await;
+    close(store).await;
+    let (index, aside) = (index_path(dir.path()), dir.path().join("aside"));
+    std::fs::rename(&index, &aside).unwrap();
+    disk.crash_after(1 + 3 * 3);
+    assert!(ChunkStore::open(dir.path(), options(&disk)).is_err());
+    std::fs::rename(&aside, &index).unwrap();
+    close(ChunkStore::open(dir.path(), options(&disk.crash())).unwrap()).await;
+    assert!(!index.with_extension("new").exists());
+}
+
+#[tokio::test]
+async fn reclaiming_space_yields_to_upkeep_and_to_a_shutdown_after_each_segment() {
+    let (_dir, disk, store) = filled().await;
+    store.shared.bell.signal_stop();
+    store.condemn((0..CHUNKS).map(id).collect()).await.unwrap();
+    for number in 0..CHUNKS {
+        assert!(store.drop_condemned(id(number), 0).await.unwrap());
+    }
+    let mut turns = 0;
+    maintenance::reap_with(&store.shared, &mut || turns += 1).unwrap();
+    assert_eq!((turns, disk.list().unwrap().len()), (1, 5));
+    close(store).await;
+}

@@ -38,6 +38,17 @@ pub fn run(shared: &Shared, mut untested: Option<PathBuf>) {
     // Reclaim the space that the previous process left pending.
     let mut reap_now = true;
     let mut next_check = 0;
+    let mut upkeep = || {
+        check_disk(shared);
+        if noted.elapsed() >= CHECKPOINT {
+            noted = Instant::now();
+            untested.take_if(|root| shared.room.above_reserve() > 0 && test_holes(shared, root));
+            next_check = check_segments(shared, next_check, CHECKS);
+            if let Err(error) = note_checkpoint(shared, &mut checkpoint) {
+                shared.fail("failed to checkpoint the chunk index", &error);
+            }
+        }
+    };
     loop {
         let first = std::mem::take(&mut reap_now);
         let every =
@@ -52,19 +63,11 @@ pub fn run(shared: &Shared, mut untested: Option<PathBuf>) {
             continue;
         }
         if (rung.reap || first)
-            && let Err(error) = reap(shared)
+            && let Err(error) = reap_with(shared, &mut upkeep)
         {
             tracing::warn!(disk = %shared.options.label, %error, "failed to reclaim the space of deleted chunks");
         }
-        check_disk(shared);
-        if noted.elapsed() >= CHECKPOINT {
-            noted = Instant::now();
-            untested.take_if(|root| shared.room.above_reserve() > 0 && test_holes(shared, root));
-            next_check = check_segments(shared, next_check, CHECKS);
-            if let Err(error) = note_checkpoint(shared, &mut checkpoint) {
-                shared.fail("failed to checkpoint the chunk index", &error);
-            }
-        }
+        upkeep();
     }
 }
 
@@ -126,12 +129,25 @@ pub fn check_disk(shared: &Shared) {
     shared.metrics.segments.set(shared.segments.len() as f64);
 }
 
-/// Removes empty segments, and punches holes over the records of deleted or replaced chunks.
+#[cfg(test)]
 pub fn reap(shared: &Shared) -> Result<(), ChunkError> {
+    reap_with(shared, &mut || ())
+}
+
+/// Removes empty segments, and punches holes over the records of deleted or replaced chunks. After a mass deletion that
+/// takes hours, so it calls `upkeep` after each segment and batch, and leaves the rest if the store is closing.
+pub fn reap_with(shared: &Shared, upkeep: &mut dyn FnMut()) -> Result<(), ChunkError> {
+    let mut proceed = || {
+        upkeep();
+        !shared.bell.is_stopped() && !shared.has_failed()
+    };
     for number in shared.segments.empty() {
         supervisor::working();
         if let Err(error) = remove_segment(shared, number) {
             tracing::warn!(disk = %shared.options.label, segment = number, %error, "failed to remove an empty segment");
+        }
+        if !proceed() {
+            return Ok(());
         }
     }
     let mut from = Location::default();
@@ -157,6 +173,9 @@ pub fn reap(shared: &Shared) -> Result<(), ChunkError> {
         }
         // Not synced: entries that a crash restores are simply punched again.
         shared.index.write(changes, false)?;
+        if !proceed() {
+            return Ok(());
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Rebuilds a lost or damaged chunk index from the headers of the segments' records.
 //!
 //! The new index is built beside its final path and then renamed, so an interrupted rebuild leaves no partial index.
+//! The rebuild of a missing index resumes at the next start, because nothing can have changed the segments meanwhile.
 //!
 //! A record's bytes are read only where a crash may have torn them: in the two newest segments, around holes, and on a
 //! file system that cannot punch holes. A bad block with an all-zero sector counts as an interrupted write, and its
@@ -18,6 +19,9 @@ use crate::holes::can_punch;
 use crate::index::Index;
 use crate::recover::{Payloads, Report, StoreDir, recover};
 use crate::segments::Segments;
+
+/// An empty file in a partial index that was begun while the store had no index.
+const RESUMABLE: &str = "RESUMABLE";
 
 /// The default path of the chunk index of the disk at `disk`.
 pub fn index_path(disk: &Path) -> PathBuf {
@@ -49,6 +53,7 @@ pub fn rebuild_index_at(disk: &Path, index: &Path, options: Options) -> Result<R
     }
     let store = StoreDir::take(disk)?;
     require_parent(index)?;
+    discard_partial(index)?;
     replace_index(&store, index, &store.segments(&options), &options)
 }
 
@@ -58,7 +63,23 @@ pub fn require_parent(index: &Path) -> Result<(), ChunkError> {
     parent.metadata().map(drop).map_err(ChunkError::io(format!("failed to access {}", parent.display())))
 }
 
-/// Builds a new index, and puts it in the place of the one at `path`, if any.
+/// Removes the partial index of an interrupted rebuild, which any use of the store would make stale.
+pub fn discard_partial(index: &Path) -> Result<(), ChunkError> {
+    let partial = index.with_extension("new");
+    // The marker goes first, so that a half-removed index is never resumed.
+    remove_marker(&partial)?;
+    remove_dir(&partial)
+}
+
+fn remove_marker(partial: &Path) -> Result<(), ChunkError> {
+    match std::fs::remove_file(partial.join(RESUMABLE)).and_then(|()| durable::sync_dir(partial)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map_err(ChunkError::io(format!("failed to remove a file in {}", partial.display()))),
+    }
+}
+
+/// Builds a new index, and puts it in the place of the one at `path`, if any. The report of a resumed rebuild covers
+/// only the remaining segments.
 pub fn replace_index(
     store: &StoreDir,
     path: &Path,
@@ -66,15 +87,25 @@ pub fn replace_index(
     options: &Options,
 ) -> Result<Report, ChunkError> {
     let (old, new) = (path.with_extension("old"), path.with_extension("new"));
-    for leftover in [&old, &new] {
-        remove_dir(leftover)?;
+    remove_dir(&old)?;
+    if !new.join(RESUMABLE).exists() {
+        remove_dir(&new)?;
     }
     // Without hole punching, the torn records of earlier crashes remain in any segment.
     let payloads = if can_punch(&store.root) == Some(true) { Payloads::Doubtful } else { Payloads::All };
-    let index = Index::open(&new, options)?;
-    let report = recover(&index, segments, options, payloads)?.0;
-    index.flush()?;
-    drop(index);
+    let built = Index::open(&new, options).and_then(|index| {
+        if !path.exists() {
+            durable::write_atomic(&new.join(RESUMABLE), &[], durable::PRIVATE)
+                .map_err(ChunkError::io(format!("failed to create a file in {}", new.display())))?;
+        }
+        let report = recover(&index, segments, options, payloads)?.0;
+        index.flush().map(|()| report)
+    });
+    // If the partial index itself has failed, the next attempt starts over.
+    if matches!(built, Ok(_) | Err(ChunkError::Index(_))) {
+        remove_marker(&new)?;
+    }
+    let report = built?;
     let swap =
         |from: &Path, to: &Path| durable::rename(from, to).map_err(ChunkError::io("failed to swap in the index"));
     if path.exists() {

@@ -161,9 +161,13 @@ pub fn recover(
         match unread {
             _ if !is_whole => changes.set_unread(number, start),
             Some(_) => changes.forget_unread(number),
-            None => continue,
+            None => {}
         }
         index.write(changes, false)?;
+        // An interrupted rebuild resumes here.
+        if !is_recent && number >= from.segment {
+            index.set_checkpoint(Location { segment: number + 1, offset: 0 })?;
+        }
     }
     // The first check of each segment then finds a file that was truncated while the store was closed.
     for (number, len) in index.lengths()? {

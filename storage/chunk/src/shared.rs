@@ -182,6 +182,10 @@ impl Wakeup {
         self.changed.notify_one();
     }
 
+    pub fn is_stopped(&self) -> bool {
+        self.rung.lock().stop
+    }
+
     /// Waits for a signal, at most for `most`. A stop signal stays set.
     pub fn wait(&self, most: Duration) -> WakeReasons {
         let mut rung = self.rung.lock();
