@@ -16,10 +16,9 @@ use cairn_storage_base::types::{Grace, GroupId, now_ms};
 
 use crate::hints::Hints;
 use crate::pressure::grace;
+use crate::step_size::StepSize;
 use crate::{World, early};
 
-/// How many chunk references or other database records one garbage collection command removes.
-const STEP: u32 = 1000;
 /// Pause between two garbage collection commands.
 const PAUSE: Duration = Duration::from_millis(20);
 /// The longest pause while a disk is nearly full. Released history becomes garbage only in the next pass.
@@ -73,11 +72,11 @@ async fn collect(world: &dyn World, hints: &Hints, group: GroupId, grace: Grace)
         tracing::info!(%group, grace_ms, "changing a metadata group's garbage collection grace time");
         drop(world.client().submit(group, Command::SetGrace { grace_ms }).await?);
     }
-    let mut more = repeat_until_done(group, || collect_step(world, hints, group, grace.manifests_ms())).await?;
+    let mut more =
+        repeat_until_done(group, |limit| collect_step(world, hints, group, grace.manifests_ms(), limit)).await?;
     for bucket in world.client().read(group, queries::SealedBuckets {}).await? {
-        more |=
-            repeat_until_done(group, || world.client().submit(group, commands::PurgeBucket { bucket, limit: STEP }))
-                .await?;
+        more |= repeat_until_done(group, |limit| world.client().submit(group, commands::PurgeBucket { bucket, limit }))
+            .await?;
     }
     let statistics = world.client().read(group, queries::Statistics {}).await?;
     for (name, value) in [
@@ -95,15 +94,23 @@ async fn collect(world: &dyn World, hints: &Hints, group: GroupId, grace: Grace)
 }
 
 /// Sends one garbage collection command, and the hints for the chunks whose references it removes.
-pub(crate) async fn collect_step(world: &dyn World, hints: &Hints, group: GroupId, grace_ms: u64) -> Response {
+pub(crate) async fn collect_step(
+    world: &dyn World,
+    hints: &Hints,
+    group: GroupId,
+    grace_ms: u64,
+    limit: u32,
+) -> Response {
     let client = world.client();
     if !client.map().layout.uses_ranges() {
-        return client.submit(group, commands::CollectGarbage { limit: STEP, grace_ms }).await;
+        return client.submit(group, commands::CollectGarbage { limit, grace_ms }).await;
+    }
+    while hints.is_congested(world) {
+        tokio::time::sleep(PAUSE).await;
     }
     let _collecting = hints.collecting.lock().await;
     let begun = Instant::now();
-    let query =
-        queries::DueGarbage { now_ms: now_ms(), grace_ms: grace_ms - HINT_AHEAD_MS.min(grace_ms / 2), limit: STEP };
+    let query = queries::DueGarbage { now_ms: now_ms(), grace_ms: grace_ms - HINT_AHEAD_MS.min(grace_ms / 2), limit };
     let (hashes, limit) = client.read(group, query).await?;
     hints.send(world, group, &hashes).await;
     // Leave the manifests that became due after the query to the next command.
@@ -138,10 +145,12 @@ async fn count_events(
 /// Repeats a command until it reports no more work, at most [`MAX_STEPS`] times. Returns whether work remains.
 async fn repeat_until_done<F: Future<Output = Response>>(
     group: GroupId,
-    command: impl Fn() -> F,
+    command: impl Fn(u32) -> F,
 ) -> Result<bool, ServiceError> {
+    let mut size = StepSize::default();
     for _ in 0..MAX_STEPS {
-        match command().await? {
+        let begun = tokio::time::Instant::now();
+        match command(size.0).await? {
             Ok(Progress { taken, more }) => {
                 metrics::counter!("cairn_garbage_collected_total", "group" => group.to_string())
                     .increment(u64::from(taken));
@@ -155,7 +164,29 @@ async fn repeat_until_done<F: Future<Output = Response>>(
                 return Ok(false);
             }
         }
+        size = size.after(begun.elapsed());
         tokio::time::sleep(PAUSE).await;
     }
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commands_stay_small_while_each_record_costs_a_seek() {
+        for (micros_per_record, expected) in [(8_000, 128), (10, 1000)] {
+            let largest = &Cell::new(0);
+            let command = |limit: u32| async move {
+                largest.set(largest.get().max(limit));
+                tokio::time::sleep(Duration::from_micros(micros_per_record) * limit).await;
+                Ok(Ok(Progress { taken: limit, more: true }))
+            };
+            assert!(repeat_until_done(GroupId(1), command).await.unwrap());
+            assert_eq!(largest.get(), expected);
+        }
+    }
 }

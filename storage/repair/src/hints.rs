@@ -1,6 +1,6 @@
 //! Garbage hints: a group's leader tells disks which of their pieces lose a reference, so that no disk has to scan for
 //! garbage. Hints for a disk that is down wait in bounded memory. A lost hint only delays space until the next full
-//! scan.
+//! scan. Collection waits for disks that are merely slow, so that they lose no hints.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupId}
 use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::World;
 
@@ -19,6 +20,9 @@ const MAX_PENDING: usize = 262_144;
 /// How long one call may take before its hints count as undelivered.
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The size and timeout of a call that delivers pending hints. Each hint may cost a busy disk a seek.
+const RETRY_BATCH: usize = 256;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many disks are called concurrently.
 const CONCURRENT_DISKS: usize = 16;
 
@@ -27,6 +31,8 @@ const CONCURRENT_DISKS: usize = 16;
 pub struct Hints {
     pending: Mutex<Pending>,
     has_pending: Notify,
+    /// When a disk last accepted pending hints.
+    last_delivery: Mutex<Option<Instant>>,
     /// Held from listing the due chunks until their references are removed. Otherwise one command could remove what was
     /// listed for another, which would go on to chunks without hints.
     pub collecting: tokio::sync::Mutex<()>,
@@ -53,7 +59,7 @@ impl Pending {
 
     /// Returns the next hints of a disk, which stay pending.
     fn next(&self, disk: DiskId) -> Vec<ChunkId> {
-        self.0.get(&disk).into_iter().flatten().take(MAX_PIECES).copied().collect()
+        self.0.get(&disk).into_iter().flatten().take(RETRY_BATCH).copied().collect()
     }
 
     fn remove(&mut self, disk: DiskId, ids: &[ChunkId]) {
@@ -74,13 +80,21 @@ impl Hints {
         let send = |(disk, ids): (DiskId, Vec<ChunkId>)| async move {
             // A disk that has failed to take hints is left to `retry`, so that it does not slow down collection.
             let is_behind = self.pending.lock().0.contains_key(&disk);
-            if is_behind || deliver(world, disk, &ids).await.is_err() {
+            if is_behind || deliver(world, disk, &ids, TIMEOUT).await.is_err() {
                 let dropped = self.pending.lock().keep(disk, &ids, MAX_PENDING);
                 metrics::counter!("cairn_garbage_hints_dropped_total").increment(dropped as u64);
                 self.has_pending.notify_one();
             }
         };
         futures::stream::iter(by_disk).for_each_concurrent(CONCURRENT_DISKS, send).await;
+    }
+
+    /// Whether collection should wait, because disks that are up have a long backlog and are working through it.
+    pub fn is_congested(&self, world: &dyn World) -> bool {
+        let is_moving = self.last_delivery.lock().is_some_and(|at| at.elapsed() < RETRY_TIMEOUT);
+        let pending = self.pending.lock();
+        let backlogs = pending.0.iter().filter(|(disk, _)| world.client().is_up(**disk)).map(|(_, ids)| ids.len());
+        is_moving && backlogs.sum::<usize>() >= MAX_PENDING / 8
     }
 
     /// Delivers pending hints once their disks respond. Runs until cancelled.
@@ -96,10 +110,11 @@ impl Hints {
             let flush = |disk: DiskId| async move {
                 loop {
                     let ids = self.pending.lock().next(disk);
-                    if ids.is_empty() || deliver(world, disk, &ids).await.is_err() {
+                    if ids.is_empty() || deliver(world, disk, &ids, RETRY_TIMEOUT).await.is_err() {
                         break;
                     }
                     self.pending.lock().remove(disk, &ids);
+                    *self.last_delivery.lock() = Some(Instant::now());
                 }
             };
             futures::stream::iter(disks).for_each_concurrent(CONCURRENT_DISKS, flush).await;
@@ -125,10 +140,10 @@ fn pieces_by_disk(map: &ClusterMap, group: GroupId, hashes: &[[u8; 32]]) -> Hash
     by_disk
 }
 
-async fn deliver(world: &dyn World, disk: DiskId, ids: &[ChunkId]) -> Result<(), DiskError> {
+async fn deliver(world: &dyn World, disk: DiskId, ids: &[ChunkId], timeout: Duration) -> Result<(), DiskError> {
     let service = world.repair_disk(disk).ok_or_else(|| DiskError::Unavailable("the disk is down".to_owned()))?;
     for batch in ids.chunks(MAX_PIECES) {
-        let sent = tokio::time::timeout(TIMEOUT, service.ranges()?.hint_garbage(batch.to_vec())).await;
+        let sent = tokio::time::timeout(timeout, service.ranges()?.hint_garbage(batch.to_vec())).await;
         sent.unwrap_or_else(|_| Err(DiskError::Unavailable("the call timed out".to_owned())))
             .inspect_err(|error| tracing::debug!(%disk, %error, "failed to send garbage hints; will retry"))?;
     }
@@ -138,6 +153,27 @@ async fn deliver(world: &dyn World, disk: DiskId, ids: &[ChunkId]) -> Result<(),
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fake::{Fake, disk_id};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hard_disk_gets_each_pending_hint_once_and_delays_collection_only_while_it_responds() {
+        let (fake, hints) = (Fake::with_one_row(), Hints::default());
+        let disk = fake.disk(disk_id(1));
+        *disk.time_per_hint.lock() = Duration::from_millis(8);
+        let ids: Vec<_> = (0..40_000u32).map(|number| ChunkId::of(GroupId(1), &number.to_le_bytes())).collect();
+        hints.pending.lock().keep(disk_id(1), &ids, MAX_PENDING);
+        let observe = async {
+            for (is_silent, seconds, is_congested) in [(false, 10, true), (true, 20, false), (false, 330, false)] {
+                *disk.is_silent.lock() = is_silent;
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                assert_eq!(hints.is_congested(&*fake), is_congested);
+            }
+        };
+        tokio::select! {
+            () = hints.retry(&*fake) => panic!("the task ended"),
+            () = observe => assert_eq!((disk.hints.lock().len(), hints.pending.lock().0.len()), (ids.len(), 0)),
+        }
+    }
 
     #[test]
     fn pending_hints_are_bounded_and_shared_between_disks() {

@@ -10,6 +10,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::Command;
 use cairn_storage_base::types::{ChunkId, DiskId, Epoch, GroupId, UnixMillis, now_ms};
@@ -40,7 +41,7 @@ const UNSETTLED_PAUSE: Duration = Duration::from_secs(4);
 const FRESH_MS: u64 = 10_000;
 /// How often a paused scan checks for cluster changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How many times a scan retries a failed step or an unresponsive Raft group.
+/// How many times a scan retries a failed step or an unresponsive Raft group without making progress.
 const RETRIES: usize = 8;
 /// The delay before each retry of a scan's step.
 const RETRY_PAUSE: Duration = Duration::from_secs(4);
@@ -187,11 +188,11 @@ impl DiskScan {
         }
         let world = self.world.clone();
         let generation = world.generation();
-        for _ in 0..RETRIES {
-            if self.left.is_empty() {
-                return true;
-            }
-            if !rest(RETRY_PAUSE, &|| due() || world.generation() != generation).await {
+        let (mut retries, mut reached) = (0, None);
+        while !self.left.is_empty() {
+            let position = self.left.iter().min().copied();
+            (retries, reached) = if position > reached { (0, position) } else { (retries + 1, reached) };
+            if retries == RETRIES || !rest(RETRY_PAUSE, &|| due() || world.generation() != generation).await {
                 return false;
             }
             for (group, after) in std::mem::take(&mut self.left) {
@@ -200,7 +201,7 @@ impl DiskScan {
                 }
             }
         }
-        self.left.is_empty()
+        true
     }
 
     /// Scans the chunks that follow `after`: those of the Raft group `only`, or of all groups. Returns `false` if
@@ -217,7 +218,7 @@ impl DiskScan {
         loop {
             let mut pause = pause;
             match self.step(after, check_homes).await {
-                Ok(Some(last)) if only.is_none_or(|group| last.group <= group) => after = Some(last),
+                Ok(Some(last)) if only.is_none_or(|group| last.group <= group) => (after, failures) = (Some(last), 0),
                 Ok(_) => return true,
                 // An error of this disk. The supervisor handles a disk that hangs or disappears.
                 Err(error) if failures < RETRIES => {
@@ -357,7 +358,7 @@ impl DiskScan {
     async fn hand_over(&self, chunk: ChunkId, homes: &[DiskId], epoch: Epoch) -> bool {
         let holds = homes.iter().map(|home| async {
             let gone = || DiskError::Unavailable("the assigned disk went down".to_owned());
-            self.world.repair_disk(*home).ok_or_else(gone)?.hold(chunk, epoch).await
+            Priority::Low.scope(self.world.repair_disk(*home).ok_or_else(gone)?.hold(chunk, epoch)).await
         });
         let released = match futures::future::try_join_all(holds).await {
             Ok(_) => self.world.release(self.disk, chunk, epoch).await,

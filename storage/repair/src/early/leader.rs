@@ -13,9 +13,8 @@ use tokio::time::{Instant, sleep};
 use super::{POLL_INTERVAL, needs_space};
 use crate::World;
 use crate::hints::Hints;
+use crate::step_size::StepSize;
 
-/// How many chunk references one command removes.
-const STEP: u32 = 1000;
 /// The pause between two steps while any group has work.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -26,6 +25,7 @@ struct Leader {
     round: Option<(u64, Instant)>,
     /// The round and the time limit for which all manifests have been collected.
     collected: Option<(u64, UnixMillis)>,
+    size: StepSize,
 }
 
 /// Runs until cancelled.
@@ -80,7 +80,15 @@ impl Leader {
         if let Some(before_ms) = wanted_ms.map(|time| time.min(rounds.horizon_ms()))
             && self.collected != Some((current, before_ms))
         {
-            let more = collect(world, hints, group, before_ms).await?;
+            if hints.is_congested(world) {
+                return Ok(true);
+            }
+            // After a failure, and after the last manifest, the next command is small again.
+            let (size, begun) = (std::mem::take(&mut self.size), Instant::now());
+            let more = collect(world, hints, group, before_ms, size.0).await?;
+            if more {
+                self.size = size.after(begun.elapsed());
+            }
             self.collected = (!more).then_some((current, before_ms));
             has_work |= more;
         }
@@ -94,9 +102,10 @@ async fn collect(
     hints: &Hints,
     group: GroupId,
     before_ms: UnixMillis,
+    limit: u32,
 ) -> Result<bool, ServiceError> {
     let (client, _collecting) = (world.client(), hints.collecting.lock().await);
-    let (hashes, limit) = client.read(group, garbage::Due { before_ms, limit: STEP }).await?;
+    let (hashes, limit) = client.read(group, garbage::Due { before_ms, limit }).await?;
     hints.send(world, group, &hashes).await;
     let response = client.submit(group, garbage::Collect { before_ms, limit }).await;
     hints.send(world, group, &hashes).await;

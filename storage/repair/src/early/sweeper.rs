@@ -22,6 +22,10 @@ use crate::{WalkProgress, World};
 /// How many pieces are listed at once, and how many such pages between two pauses.
 const PAGE: usize = 1024;
 const PAGES_PER_STEP: usize = 8;
+/// After this long, listing yields to the sweep of earlier pages, for which uploads may be waiting.
+const STEP_TIME: Duration = Duration::from_secs(4);
+/// How many chunks one query looks up. Each may cost the group's leader a seek, and a query has three seconds.
+const HASHES_PER_QUERY: usize = 128;
 /// A disk notes no further candidates while it has this many. Each takes about 200 bytes.
 const MAX_CANDIDATES: usize = 32_768;
 /// How long a disk goes on after it was last nearly full, for the manifests that were collected on its behalf.
@@ -149,9 +153,9 @@ impl Sweeper {
 
     /// Notes the next candidates. Returns the pass unless it has ended.
     async fn list(&mut self, mut pass: Pass) -> Result<Option<Pass>, DiskError> {
-        let map = self.world.client().map();
+        let (map, began) = (self.world.client().map(), Instant::now());
         for _ in 0..PAGES_PER_STEP {
-            if self.noted.len() >= memory::scaled(MAX_CANDIDATES, PAGE) {
+            if self.noted.len() >= memory::scaled(MAX_CANDIDATES, PAGE) || began.elapsed() >= STEP_TIME {
                 break;
             }
             let (store, after, has_worklists) = (self.store.clone(), pass.after, map.layout.uses_ranges());
@@ -256,8 +260,11 @@ impl Sweeper {
 
     /// Returns those of `ids` that are referenced, or those that are not.
     async fn select(&self, group: GroupId, ids: &[ChunkId], referenced: bool) -> Result<Vec<ChunkId>, StepError> {
-        let hashes = ids.iter().map(|id| id.hash).collect();
-        let flags = self.world.client().read(group, queries::Referenced { hashes }).await?;
+        let mut flags = Vec::with_capacity(ids.len());
+        for batch in ids.chunks(HASHES_PER_QUERY) {
+            let hashes = batch.iter().map(|id| id.hash).collect();
+            flags.extend(self.world.client().read(group, queries::Referenced { hashes }).await?);
+        }
         if flags.len() != ids.len() {
             return Err(StepError::Answer);
         }

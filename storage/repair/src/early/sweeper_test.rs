@@ -80,3 +80,12 @@ async fn a_request_fails_without_rounds_or_responses_and_succeeds_with_them() {
     rig.after_rounds(0).await;
     assert_eq!((rig.after_rounds(WAIT_ROUNDS).await.len(), progress.early_sweep()), (0, Requested::Done));
 }
+
+#[tokio::test]
+async fn a_page_is_looked_up_in_queries_that_a_hard_disk_serves_in_time() {
+    let rig = Rig::new().await;
+    let ids: Vec<_> = (0..PAGE).map(|number| ChunkId::of(GroupId(1), &number.to_le_bytes())).collect();
+    rig.world.cluster.referenced.lock().insert(ids[700].hash);
+    assert_eq!(rig.sweeper.select(GroupId(1), &ids, true).await.unwrap(), [ids[700]]);
+    assert_eq!(*rig.world.cluster.lookups.lock(), [128; 8]);
+}

@@ -135,8 +135,12 @@ impl RangeService for LocalDisk {
     }
 
     fn hint_garbage(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>> {
-        let added = ids.into_iter().map(|id| (Worklist::Garbage, id)).collect();
-        async move { self.serving()?.change_work(Vec::new(), added).await }.boxed()
+        async move {
+            // Cache the index entries first. Otherwise the store's committer seeks for each, while all puts wait.
+            self.describe(ids.clone(), |info, _| Some(info)).await?;
+            self.serving()?.change_work(Vec::new(), ids.into_iter().map(|id| (Worklist::Garbage, id)).collect()).await
+        }
+        .boxed()
     }
 
     fn range_report(&self) -> BoxFuture<'_, Result<RangeReport, DiskError>> {

@@ -245,7 +245,7 @@ async fn hints_go_out_before_and_after_a_collection_and_wait_for_a_disk_that_is_
     fake.cluster.referenced.lock().extend([id.hash, chunk(1, 2).hash]);
     fake.cluster.deleted.lock().insert(id.hash);
     fake.cluster.down.lock().insert(disk_id(3));
-    collect_step(&*fake, &hints, GroupId(1), 0).await.unwrap().unwrap();
+    collect_step(&*fake, &hints, GroupId(1), 0, 1000).await.unwrap().unwrap();
     fake.cluster.down.lock().clear();
     assert!(tokio::time::timeout(Duration::from_secs(9), hints.retry(&*fake)).await.is_err());
     let up = [(1, id), (2, id), (4, shard(1)), (5, shard(2))];
@@ -281,4 +281,47 @@ async fn scrub_reports_parity_that_passes_its_own_hash_but_does_not_decode() {
     fake.store(3, parity, [payload, trailer].concat());
     assert!(is_mismatch().await);
     assert_eq!(fake.cluster.damaged.lock().iter().collect::<HashSet<_>>(), [&id.hash].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_scan_outlasts_any_number_of_short_outages() {
+    let rig = Rig::new();
+    rig.fake.change_map(|map| map.settings.gc_grace_ms = None);
+    for step in 0..11 {
+        futures::future::join_all((0..256).map(|number| rig.put(chunk(1, step * 256 + number), &[2, 3]))).await;
+    }
+    rig.disk.walk.request();
+    rig.with_task(async {
+        let (mut seen, mut outages) = (0, 0);
+        while matches!(rig.disk.walk.status(0).requested, Requested::Waiting | Requested::Running) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            if std::mem::replace(&mut seen, rig.scanned()) != seen {
+                rig.fake.cluster.silent_groups.lock().insert(GroupId(1));
+                tokio::time::sleep(RETRY_PAUSE / 2).await;
+                rig.fake.cluster.silent_groups.lock().clear();
+                outages += 1;
+            }
+        }
+        assert_eq!((rig.disk.walk.status(0).requested, rig.scanned(), outages), (Requested::Done, 11 * 256, 11));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_marked_piece_costs_no_query_until_its_grace_time_has_passed() {
+    let rig = Rig::new();
+    rig.fake.change_map(|map| map.settings.gc_grace_ms = None);
+    let id = rig.put(chunk(1, 1), &[2, 3]).await;
+    rig.with_task(until(|| rig.is_settled() && rig.listed(Worklist::New).is_empty())).await;
+    rig.fake.cluster.referenced.lock().clear();
+    rig.fake.cluster.lookups.lock().clear();
+    rig.disk.store.condemn(vec![id]).await.unwrap();
+    rig.disk.store.change_work(Vec::new(), vec![(Worklist::Garbage, id)]).await.unwrap();
+    rig.with_task(async {
+        until(|| rig.disk.walk.status(0).condemned_bytes == 10_000 || !rig.has(id)).await;
+        assert_eq!(rig.fake.cluster.lookups.lock().len(), 0);
+        rig.fake.change_map(|map| map.settings.gc_grace_ms = Some(100));
+        until(|| !rig.has(id)).await;
+    })
+    .await;
 }

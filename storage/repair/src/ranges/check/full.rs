@@ -27,7 +27,7 @@ const PERIOD_FACTOR: u32 = 168;
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// How often progress is saved.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
-/// After this many retries of a failed step or an unresponsive group, a scan counts as failed. It resumes later.
+/// After this many retries without progress, a scan counts as failed. It resumes later.
 const RETRIES: usize = 8;
 
 /// The saved state, as JSON.
@@ -189,10 +189,8 @@ impl Scan<'_, '_> {
     /// Scans the remaining pieces. An unresponsive group is resumed at the end, so that it does not block the others.
     async fn all(&mut self) -> End {
         let mut runs = vec![(None, self.running.after.as_ref().and_then(|text| text.parse().ok()))];
-        for attempt in 0..=RETRIES {
-            if attempt > 0 && !self.rest(RETRY_PAUSE).await {
-                return End::Interrupted;
-            }
+        let (mut retries, mut reached) = (0, None);
+        loop {
             for (only, after) in runs {
                 let ended = self.pass(only, after).await;
                 if ended != End::Complete {
@@ -202,10 +200,17 @@ impl Scan<'_, '_> {
             if self.skipped.is_empty() {
                 return End::Complete;
             }
+            let position = self.skipped.iter().min().copied();
+            (retries, reached) = if position > reached { (0, position) } else { (retries + 1, reached) };
+            if retries == RETRIES {
+                return End::Failed;
+            }
+            if !self.rest(RETRY_PAUSE).await {
+                return End::Interrupted;
+            }
             self.silent.clear();
             runs = self.skipped.drain(..).map(|(only, after)| (Some(only), after)).collect();
         }
-        End::Failed
     }
 
     /// Scans the pieces that follow `after`: those whose ids have the group field `only`, or all.
@@ -214,7 +219,10 @@ impl Scan<'_, '_> {
         loop {
             let pause = match self.step(only, &mut after).await {
                 Ok(false) => return End::Complete,
-                Ok(true) => self.pause(),
+                Ok(true) => {
+                    failures = 0;
+                    self.pause()
+                }
                 // The supervisor handles a disk that hangs or disappears.
                 Err(error) if failures < RETRIES => {
                     tracing::debug!(disk = %self.checker.disk.id, %error, "full scan step failed; will retry");

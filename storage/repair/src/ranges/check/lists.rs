@@ -4,13 +4,14 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
-use cairn_storage_base::types::ChunkId;
+use cairn_storage_base::types::{ChunkId, now_ms};
 use cairn_storage_chunk::{ChunkStore, StoredPiece, WorkItem, Worklist};
 use tokio::time::Instant;
 
 use super::decide::{Place, place};
 use super::step::is_young;
 use super::{CHANGE_WINDOW, Checker, MIN_PAUSE, POLL_INTERVAL, RETRY_PAUSE, STEP, poll_pause};
+use crate::pressure::grace;
 use crate::sweep::{MAP_PROPAGATION, StepError};
 
 /// After a segment file was deleted or truncated, the garbage list is read at intervals that grow from the first to the
@@ -131,6 +132,13 @@ fn read_page(store: &ChunkStore, list: Worklist, after: Option<ChunkId>) -> Resu
     items.into_iter().map(with_piece).collect()
 }
 
+/// Whether an undamaged piece was marked as garbage too recently to be deleted. Until then it needs no query, which may
+/// cost the group's leader a seek. Its reference is checked again before any deletion.
+fn awaits_grace((_, info, damage): &StoredPiece, grace_ms: u64) -> bool {
+    let marked_for = info.condemned_ms.and_then(|since| now_ms().checked_sub(since));
+    damage.is_none() && marked_for.is_some_and(|marked_for| marked_for < grace_ms)
+}
+
 /// Checks the pieces on `list` once. Those of a group that does not respond stay on it.
 async fn pass(checker: &Checker<'_>, list: Worklist) -> Result<Pass, DiskError> {
     let disk = checker.disk;
@@ -147,7 +155,11 @@ async fn pass(checker: &Checker<'_>, list: Worklist) -> Result<Pass, DiskError> 
             change.covers(info.stored_ms, CHANGE_WINDOW)
                 && matches!(place(&map, disk.id, *id, info.len), Place::Right { is_filling: true, .. })
         };
-        let waits = |piece: &StoredPiece| list == Worklist::New && (is_young(piece, delay) || awaits_fill(piece));
+        let grace_ms = grace(&*disk.world).chunks_ms();
+        let waits = |piece: &StoredPiece| match list {
+            Worklist::New => is_young(piece, delay) || awaits_fill(piece),
+            Worklist::Garbage | Worklist::Placement => awaits_grace(piece, grace_ms),
+        };
         for run in page.chunk_by(|(left, _), (right, _)| left.id.group == right.id.group) {
             let group = run[0].0.id.chunk().group;
             // A group that is not in the map cannot be queried, so its pieces are kept.
@@ -155,7 +167,10 @@ async fn pass(checker: &Checker<'_>, list: Worklist) -> Result<Pass, DiskError> 
                 continue;
             }
             let existing = || run.iter().filter_map(|(item, piece)| Some((*item, (*piece)?)));
-            let (items, due): (Vec<_>, Vec<_>) = existing().filter(|(_, piece)| !waits(piece)).unzip();
+            let (waiting, due): (Vec<_>, Vec<_>) = existing().partition(|(_, piece)| waits(piece));
+            let marked = waiting.iter().filter_map(|(_, (_, info, _))| info.condemned_ms.map(|_| u64::from(info.len)));
+            pass.condemned_bytes += marked.sum::<u64>();
+            let (items, due): (Vec<_>, Vec<_>) = due.into_iter().unzip();
             let mut done: HashSet<ChunkId> = HashSet::new();
             if !due.is_empty() && !silent.contains(&group) {
                 match checker.step(group, &due, items).await {
