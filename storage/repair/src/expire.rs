@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::ServiceError;
-use cairn_storage_api::meta::command::{DeleteTarget, WriteCondition};
+use cairn_storage_api::meta::command::{DeleteTarget, MAX_PROPOSED_DELETES, WriteCondition};
 use cairn_storage_api::meta::lifecycle::{self, Bookmark, Calendar, DueExpiration, Rule, Walk};
 use cairn_storage_api::meta::queries::Page;
 use cairn_storage_api::meta::query::{ListFrom, UploadEntry, VersionEntry, Wanted};
@@ -21,10 +21,10 @@ use futures::future::try_join_all;
 
 use crate::{RepairOptions, World};
 
-/// Versions or uploads per query, and deletions per command.
+/// Versions or uploads per query.
 const PAGE: u32 = 500;
-/// Maximum number of concurrent storage class transitions.
-const MAX_CONCURRENT_TRANSITIONS: usize = 32;
+/// Maximum number of concurrent storage class transitions or tag lookups.
+const CONCURRENT_REQUESTS: usize = 32;
 /// Pause between two pages of versions or uploads.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -200,7 +200,7 @@ impl Pass<'_> {
                 return Ok(false);
             }
             while !moved.is_empty() {
-                if try_join_all(moved.split_off(moved.len().saturating_sub(MAX_CONCURRENT_TRANSITIONS)))
+                if try_join_all(moved.split_off(moved.len().saturating_sub(CONCURRENT_REQUESTS)))
                     .await?
                     .contains(&false)
                 {
@@ -222,11 +222,13 @@ impl Pass<'_> {
     }
 
     async fn delete(&self, targets: Vec<(DeleteTarget, VersionSelector)>) -> Result<bool, ServiceError> {
-        if targets.is_empty() {
-            return Ok(true);
-        }
         let (bucket, owner) = (self.bucket, self.owner);
-        self.expire(commands::DeleteVersions { bucket, owner, targets, bypass: false }).await
+        for batch in targets.chunks(MAX_PROPOSED_DELETES) {
+            if !self.expire(commands::DeleteVersions { bucket, owner, targets: batch.to_vec(), bypass: false }).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Expires versions that match a rule's tags. Listings omit tags, so each version is fetched, and its deletion is
@@ -234,19 +236,27 @@ impl Pass<'_> {
     async fn delete_tagged(&self, candidates: Vec<Candidate>) -> Result<bool, ServiceError> {
         let (bucket, owner) = (self.bucket, self.owner);
         let mut targets = Vec::new();
-        for ((target, which), version, tags) in candidates {
-            let (key, version) = (target.key.clone(), VersionSelector::Id(version));
-            let query = queries::Object { bucket, key, which: version, wanted: Wanted::Nothing, limit: 0 };
-            let Some(object) = self.world.client().read(self.group, query).await?.object else { continue };
-            let label = object.record.attributes.label(Label::Tags);
-            if tags.iter().any(|tags| lifecycle::has_tags(label, tags)) {
-                targets.push((target, which, label.cloned()));
+        for batch in candidates.chunks(CONCURRENT_REQUESTS) {
+            let mut lookups = Vec::new();
+            for ((target, _), version, _) in batch {
+                let (key, which) = (target.key.clone(), VersionSelector::Id(*version));
+                let query = queries::Object { bucket, key, which, wanted: Wanted::Nothing, limit: 0 };
+                lookups.push(self.world.client().read(self.group, query));
+            }
+            for (found, ((target, which), _, tags)) in try_join_all(lookups).await?.into_iter().zip(batch) {
+                let Some(object) = found.object else { continue };
+                let label = object.record.attributes.label(Label::Tags);
+                if tags.iter().any(|tags| lifecycle::has_tags(label, tags)) {
+                    targets.push((target.clone(), *which, label.cloned()));
+                }
             }
         }
-        if targets.is_empty() {
-            return Ok(true);
+        for batch in targets.chunks(MAX_PROPOSED_DELETES) {
+            if !self.expire(commands::ExpireVersions { bucket, owner, targets: batch.to_vec() }).await? {
+                return Ok(false);
+            }
         }
-        self.expire(commands::ExpireVersions { bucket, owner, targets }).await
+        Ok(true)
     }
 
     /// Moves a listed version to the first storage class in `classes` whose required tags the version has. Returns
