@@ -8,11 +8,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::client::{Client, RepairService};
+use cairn_storage_api::client::{Client, RepairService, ServiceError};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::status::Overview;
 use cairn_storage_base::timer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Form, GroupEntry, Row};
+use cairn_storage_erasure::locate::{Search, locate};
 
 use super::form::{self, SettleError};
 use super::inner::View;
@@ -23,6 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// How many chunks [`has_every_chunk`] looks up at once.
 const PAGE: u32 = 4096;
+/// How many times in a row it retries a page, so that an election does not restart a check of hours.
+const RETRIES: usize = 30;
 
 /// Periodically checks this node's old disks, whose directories now hold new disks. Marks each old disk `Out` in the
 /// cluster map, and `Removed` once its data has been rebuilt on other disks. Runs until cancelled.
@@ -73,13 +76,20 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Sett
     let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
     let disks: Vec<_> = up.filter_map(|disk| client.repair_disk(disk.id)).collect();
     for group in map.metadata_groups() {
-        let mut after = None;
+        let (mut after, mut failures) = (None, 0);
         loop {
-            let hashes = client.read(group, queries::References { after, limit: PAGE }).await?;
+            let hashes = match client.read(group, queries::References { after, limit: PAGE }).await {
+                Err(ServiceError::Unavailable | ServiceError::Busy) if failures < RETRIES => {
+                    failures += 1;
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    continue;
+                }
+                result => result?,
+            };
             let Some(last) = hashes.last() else { break };
-            after = Some(*last);
-            let mut missing: Vec<_> = hashes.into_iter().map(|hash| ChunkId { group, hash }).collect();
-            missing = absent(&disks, missing).await;
+            (after, failures) = (Some(*last), 0);
+            let chunks = hashes.into_iter().map(|hash| ChunkId { group, hash }).collect();
+            let mut missing = absent(&disks, unreadable_in_rows(client, map, chunks).await).await;
             for (form, _) in map.layout.tables() {
                 let Form::Shards(scheme) = form else { continue };
                 let mut lost: HashMap<ChunkId, usize> = HashMap::new();
@@ -97,6 +107,12 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Sett
         }
     }
     Ok(true)
+}
+
+/// Returns the chunks that their assigned disks cannot restore. Only those need a search of all disks.
+async fn unreadable_in_rows(client: &Client, map: &ClusterMap, chunks: Vec<ChunkId>) -> Vec<ChunkId> {
+    let located = locate(client, map, &chunks, Search::Rows).await;
+    chunks.into_iter().zip(located).filter(|(_, found)| found.readable_forms().is_empty()).map(|(id, _)| id).collect()
 }
 
 /// Returns the pieces that none of the disks has.
@@ -160,10 +176,11 @@ mod tests {
         let node = start(dir.path(), 2).await;
         let (client, mut map) = (node.client(), (*node.map()).clone());
         let bucket = create_test_bucket(&client, "things").await;
-        put(&client, bucket, "both", b"on both disks").await;
+        let both = put(&client, bucket, "both", b"on both disks").await;
         let replaced = map.disks.remove(0).id;
         assert!(has_every_chunk(&client, &map).await.unwrap());
-        put_on(&client, bucket, "one", b"on one disk", &[replaced]).await;
+        let one = put_on(&client, bucket, "one", b"on one disk", &[replaced]).await;
+        assert_eq!(unreadable_in_rows(&client, &map, vec![both, one]).await, [one], "only it needs a search");
         assert!(!has_every_chunk(&client, &map).await.unwrap());
     }
 
