@@ -7,6 +7,8 @@
 //! The report runs as the bucket's owner, without `aws:SourceIp`. It fails if a policy denies the owner the listing,
 //! the write or `s3:GetInventoryConfiguration`.
 
+use std::time::Duration;
+
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::iso_8601;
@@ -33,6 +35,12 @@ const CONCURRENT_LOOKUPS: usize = 16;
 /// Memory that buffered rows may use before they are written as one data file, in bytes: about 60,000 rows. The limit
 /// is checked after each page.
 const FILE_LEN: usize = 32 << 20;
+/// How many times a page is retried while the metadata is unavailable, so that an election does not restart the report.
+const RETRIES: usize = 10;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The key and version after which a page begins.
+type Position = (ListFrom, Option<VersionSelector>);
 
 #[derive(Serialize)]
 struct File {
@@ -57,23 +65,28 @@ impl Report<'_> {
         let began_ms = now_ms();
         let (mut files, mut rows, mut len) = (Vec::new(), Vec::new(), 0);
         let mut next = Some((ListFrom::Start, None));
-        while let Some((from, after)) = next {
+        while let Some(position) = next {
             lease.keep().await?;
-            let (page, more) = self.page(from, after).await?;
-            let behind =
-                |last: &Row| (ListFrom::AfterKey(last.key.clone()), Some(VersionSelector::Id(last.record.version)));
-            next = page.last().filter(|_| more).map(behind);
-            let mut page = stream::iter(page).map(|row| self.with_labels(row)).buffered(CONCURRENT_LOOKUPS);
-            while let Some(row) = page.try_next().await? {
-                len += row.as_ref().map_or(0, weight);
-                rows.extend(row);
-            }
+            let page;
+            (page, next) = retry(|| self.labelled_page(position.clone())).await?;
+            len += page.iter().map(weight).sum::<usize>();
+            rows.extend(page);
             if len >= FILE_LEN || next.is_none() && !rows.is_empty() {
                 files.push(self.put_rows(std::mem::take(&mut rows)).await?);
                 len = 0;
             }
         }
         self.put_manifests(&files, began_ms).await
+    }
+
+    /// Returns one page of rows with their labels, and the position of the next page, if any.
+    async fn labelled_page(&self, (from, after): Position) -> Result<(Vec<Row>, Option<Position>), S3Error> {
+        let (page, more) = self.page(from, after).await?;
+        let behind =
+            |last: &Row| (ListFrom::AfterKey(last.key.clone()), Some(VersionSelector::Id(last.record.version)));
+        let next = page.last().filter(|_| more).map(behind);
+        let rows = stream::iter(page).map(|row| self.with_labels(row)).buffered(CONCURRENT_LOOKUPS);
+        Ok((rows.try_collect::<Vec<_>>().await?.into_iter().flatten().collect(), next))
     }
 
     /// Returns one page of rows, and whether more follow.
@@ -158,4 +171,35 @@ impl Report<'_> {
 fn weight(row: &Row) -> usize {
     let labels: usize = row.record.attributes.labels.iter().map(|(_, label)| label.len()).sum();
     size_of::<Row>() + row.bucket.len() + row.key.len() + labels
+}
+
+/// Repeats a read after temporary failures, at most [`RETRIES`] times.
+async fn retry<T, F: Future<Output = Result<T, S3Error>>>(read: impl Fn() -> F) -> Result<T, S3Error> {
+    for _ in 0..RETRIES {
+        match read().await {
+            Err(error) if matches!(error.code, Code::ServiceUnavailable | Code::SlowDown) => {}
+            result => return result,
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    read().await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_page_is_retried_only_after_temporary_failures() {
+        for (code, expected) in [(Code::ServiceUnavailable, RETRIES + 1), (Code::AccessDenied, 1)] {
+            let reads = Cell::new(0);
+            let read = || {
+                reads.set(reads.get() + 1);
+                std::future::ready(Err::<(), S3Error>(code.into()))
+            };
+            assert_eq!((retry(read).await.unwrap_err().code, reads.get()), (code, expected));
+        }
+    }
 }
