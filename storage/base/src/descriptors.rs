@@ -19,7 +19,10 @@ const CACHES_PER_DISK: usize = 3;
 /// RocksDB raises a lower `max_open_files` to this value.
 const MIN_PER_CACHE: usize = 20;
 const MAX_PER_CACHE: usize = 256;
-const MAX_INTERNAL_CONNECTIONS: usize = 4096;
+/// Every caller has a connection for each disk, so the internal port's limit grows with the disks, within a range.
+const INTERNAL_CONNECTIONS_PER_DISK: usize = 100;
+const MIN_INTERNAL_CONNECTIONS: usize = 4096;
+const MAX_INTERNAL_CONNECTIONS: usize = 8192;
 const MAX_AUXILIARY_CONNECTIONS: usize = 256;
 const MAX_OVERFLOW_CONNECTIONS: usize = 64;
 /// The most descriptors that are set aside for outgoing connections.
@@ -61,10 +64,13 @@ impl Budget {
         let overflow_connections = (network / 16).clamp(2, MAX_OVERFLOW_CONNECTIONS);
         let outgoing = (network / 5).min(MAX_OUTGOING_RESERVE);
         let incoming = network.saturating_sub(outgoing + 2 * auxiliary_connections + overflow_connections);
+        let wanted = disks
+            .saturating_mul(INTERNAL_CONNECTIONS_PER_DISK)
+            .clamp(MIN_INTERNAL_CONNECTIONS, MAX_INTERNAL_CONNECTIONS);
         let internal = match (disks, serves_s3) {
             (0, _) => 0,
-            (_, true) => (incoming / 5 * 2).min(MAX_INTERNAL_CONNECTIONS),
-            (_, false) => incoming.min(MAX_INTERNAL_CONNECTIONS),
+            (_, true) => (incoming / 5 * 2).min(wanted),
+            (_, false) => incoming.min(wanted),
         };
         Self {
             per_cache,
@@ -138,6 +144,7 @@ mod tests {
         let budget = Budget::plan(65_536, 36, true);
         assert_eq!((budget.table_cache(), budget.internal_connections), ((256, 6), 4096));
         assert!(budget.client_connections > 20_000);
+        assert_eq!(Budget::plan(65_536, 72, true).internal_connections, 7200);
     }
 
     #[test]

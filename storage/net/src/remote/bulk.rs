@@ -1,4 +1,4 @@
-//! Dedicated HTTP/1.1 connections for long uploads, beside a disk's HTTP/2 connection.
+//! Dedicated HTTP/1.1 connections for long uploads, shared by the disks of a node.
 //!
 //! Over HTTP/2, one task encrypts all uploads to a disk, and each upload waits for flow control. A dedicated connection
 //! is driven by the upload's own task instead. It is only a shortcut: an upload never waits for one, and the HTTP/2
@@ -7,7 +7,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::call::MAX_TEXT_LEN;
-use super::connection::{CONNECT_TIMEOUT, Cause, Connector, describe};
+use super::connection::{CONNECT_TIMEOUT, Cause, Connection, Connector, describe};
 use crate::wire::auth::Challenge;
 use crate::wire::protocol::{Protocol, STREAM_WINDOW};
 use crate::wire::tls::MEMBER_NAME;
@@ -32,23 +32,31 @@ use crate::wire::{Pieces, Signer, path};
 
 /// Uploads of at least this many bytes, which exceed an HTTP/2 stream's window, use a dedicated connection if one is idle.
 pub(super) const MIN_LEN: usize = STREAM_WINDOW as usize + 1;
-/// Maximum number of dedicated connections to one disk, and of all that one process opens.
+/// Maximum number of dedicated connections that the uploads to one disk occupy, so that a slow disk leaves the rest.
 pub(super) const MAX_PER_DISK: usize = 16;
-pub(super) const MAX_PER_PROCESS: usize = 48;
+/// Maximum number of dedicated connections to one node.
+pub(super) const MAX_PER_NODE: usize = 48;
+/// Maximum number of dedicated connections that one process opens, before scaling with its memory budget.
+pub(super) const MAX_PER_PROCESS: usize = 256;
 /// How long after a failed attempt no further connection to the disk is opened.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// How long a connection may make no progress. Longer than a node lets an upload wait for memory.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The dedicated connections beside one HTTP/2 connection. They are discarded with it, because whatever broke that one
-/// may have broken them too.
-pub(super) struct BulkPool {
-    connector: Arc<Connector>,
+/// The dedicated connections to one node.
+pub(super) struct NodeConnections {
     /// Idle connections and when they became idle, the newest last.
     idle: Mutex<Vec<(BulkConnection, Instant)>>,
-    disk_slots: Arc<Semaphore>,
+    node_slots: Arc<Semaphore>,
     process_slots: Arc<Semaphore>,
+}
+
+/// One disk's access to the dedicated connections of its node.
+pub(super) struct BulkPool {
+    connector: Arc<Connector>,
+    pub(super) node: Arc<NodeConnections>,
+    disk_slots: Arc<Semaphore>,
     /// Held while a connection is being opened.
     opening: Arc<Semaphore>,
 }
@@ -57,6 +65,10 @@ pub(super) struct BulkPool {
 pub(super) struct BulkConnection {
     pub(super) transport: Transport,
     pub(super) signer: Signer,
+    peer: SocketAddr,
+    /// The HTTP/2 connection beside which this one was opened. Both are discarded together, because whatever broke that
+    /// one may have broken this one too.
+    origin: Weak<Connection>,
     _slots: [OwnedSemaphorePermit; 2],
 }
 
@@ -66,22 +78,44 @@ pub(super) struct Transport {
     driver: Fuse<BoxFuture<'static, hyper::Result<()>>>,
 }
 
-impl BulkPool {
-    pub(super) fn new(connector: Arc<Connector>, process_slots: Arc<Semaphore>) -> Arc<Self> {
-        let [disk_slots, opening] = [MAX_PER_DISK, 1].map(|permits| Arc::new(Semaphore::new(permits)));
-        Arc::new(Self { connector, idle: Mutex::default(), disk_slots, process_slots, opening })
+impl NodeConnections {
+    pub(super) fn new(process_slots: Arc<Semaphore>) -> Arc<Self> {
+        Arc::new(Self { idle: Mutex::default(), node_slots: Arc::new(Semaphore::new(MAX_PER_NODE)), process_slots })
     }
 
-    /// Takes an idle connection. If there is none, starts opening one to `peer` for a later request, limits permitting.
-    pub(super) fn take(self: &Arc<Self>, peer: SocketAddr) -> Option<BulkConnection> {
-        if let Some((connection, _)) = self.idle.lock().pop() {
-            return Some(connection);
-        }
+    /// Takes the newest idle connection to `peer`. A node's name may resolve to several addresses.
+    fn take_idle(&self, peer: SocketAddr) -> Option<BulkConnection> {
+        let mut idle = self.idle.lock();
+        idle.retain(|(connection, _)| connection.origin.upgrade().is_some_and(|origin| origin.is_usable()));
+        let newest = idle.iter().rposition(|(connection, _)| connection.peer == peer)?;
+        Some(idle.remove(newest).0)
+    }
+
+    /// Closes the connections that have been idle for `max_idle` or longer.
+    pub(super) fn sweep(&self, max_idle: Duration) {
+        self.idle.lock().retain(|(_, since)| since.elapsed() < max_idle);
+    }
+}
+
+impl BulkPool {
+    pub(super) fn new(connector: Arc<Connector>, node: Arc<NodeConnections>) -> Arc<Self> {
+        let [disk_slots, opening] = [MAX_PER_DISK, 1].map(|permits| Arc::new(Semaphore::new(permits)));
+        Arc::new(Self { connector, node, disk_slots, opening })
+    }
+
+    /// Takes an idle connection to the peer of `origin`, with the disk's permit to occupy it. If there is none, starts
+    /// opening one for a later request, limits permitting.
+    pub(super) fn take(self: &Arc<Self>, origin: &Arc<Connection>) -> Option<(BulkConnection, OwnedSemaphorePermit)> {
         let acquire = |semaphore: &Arc<Semaphore>| semaphore.clone().try_acquire_owned().ok();
-        let (opening, slots) = (acquire(&self.opening)?, [acquire(&self.disk_slots)?, acquire(&self.process_slots)?]);
-        let pool = self.clone();
+        let (peer, disk_slot) = (origin.http2_peer()?.address, acquire(&self.disk_slots)?);
+        if let Some(connection) = self.node.take_idle(peer) {
+            return Some((connection, disk_slot));
+        }
+        let opening = acquire(&self.opening)?;
+        let slots = [acquire(&self.node.node_slots)?, acquire(&self.node.process_slots)?];
+        let (pool, origin) = (self.clone(), Arc::downgrade(origin));
         tokio::spawn(async move {
-            let opened = timeout(CONNECT_TIMEOUT, BulkConnection::open(&pool.connector, peer, slots)).await;
+            let opened = timeout(CONNECT_TIMEOUT, BulkConnection::open(&pool.connector, peer, origin, slots)).await;
             match opened.unwrap_or_else(|late| Err(late.into())) {
                 Ok(connection) => pool.put_back(connection),
                 Err(cause) => {
@@ -97,18 +131,18 @@ impl BulkPool {
     /// Keeps a connection whose last exchange succeeded.
     pub(super) fn put_back(&self, connection: BulkConnection) {
         if !connection.transport.driver.is_terminated() {
-            self.idle.lock().push((connection, Instant::now()));
+            self.node.idle.lock().push((connection, Instant::now()));
         }
-    }
-
-    /// Closes the connections that have been idle for `max_idle` or longer.
-    pub(super) fn sweep(&self, max_idle: Duration) {
-        self.idle.lock().retain(|(_, since)| since.elapsed() < max_idle);
     }
 }
 
 impl BulkConnection {
-    async fn open(connector: &Connector, peer: SocketAddr, slots: [OwnedSemaphorePermit; 2]) -> Result<Self, Cause> {
+    async fn open(
+        connector: &Connector,
+        peer: SocketAddr,
+        origin: Weak<Connection>,
+        slots: [OwnedSemaphorePermit; 2],
+    ) -> Result<Self, Cause> {
         let stream = connector.connect_tls(peer, Protocol::Http1).await?;
         limit_silence(stream.get_ref().0.get_ref())?;
         let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
@@ -119,7 +153,7 @@ impl BulkConnection {
             return Err(format!("the node returned status {} instead of its challenge", response.status()).into());
         }
         let signer = connector.signer(Challenge::try_from(&response.body()[..])?);
-        Ok(Self { transport, signer, _slots: slots })
+        Ok(Self { transport, signer, peer, origin, _slots: slots })
     }
 }
 

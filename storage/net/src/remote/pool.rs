@@ -1,5 +1,5 @@
 //! Connection pool. An HTTP/1.1 request has a connection to itself. With HTTP/2 and HTTP/3, the requests of one class
-//! (lane) to a node share a connection. A disk's HTTP/2 lane also has dedicated connections for long uploads (`bulk`).
+//! (lane) to a node share a connection. With HTTP/2, a node also has dedicated connections for long uploads (`bulk`).
 //!
 //! reqwest cannot replace this pool: it keeps one multiplexed connection per host, and its HTTP/3 support is unstable.
 
@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_base::descriptors;
 use cairn_storage_base::types::DiskId;
+use cairn_storage_base::{descriptors, memory};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::CallError;
-use super::bulk::{self, BulkPool};
+use super::bulk::{self, BulkPool, NodeConnections};
 use super::connection::{Connection, Connector};
 use crate::wire::protocol::{MAX_STREAMS, Protocol};
 
@@ -50,6 +50,7 @@ struct PoolState {
     /// Idle connections and when they became idle, the newest last.
     idle: HashMap<String, Vec<(Arc<Connection>, Instant)>>,
     lanes: HashMap<(String, Lane), Multiplexed>,
+    dedicated: HashMap<String, Arc<NodeConnections>>,
     swept: Instant,
 }
 
@@ -73,9 +74,10 @@ enum Share {
 
 impl Pool {
     pub(super) fn new(connector: Connector) -> Self {
-        let kept = PoolState { idle: HashMap::new(), lanes: HashMap::new(), swept: Instant::now() };
-        let bulk_slots =
-            Arc::new(Semaphore::new(bulk::MAX_PER_PROCESS.min(descriptors::budget().optional_connections)));
+        let kept =
+            PoolState { idle: HashMap::new(), lanes: HashMap::new(), dedicated: HashMap::new(), swept: Instant::now() };
+        let affordable = memory::scaled(bulk::MAX_PER_PROCESS, bulk::MAX_PER_NODE);
+        let bulk_slots = Arc::new(Semaphore::new(affordable.min(descriptors::budget().optional_connections)));
         Self { connector: Arc::new(connector), kept: Arc::new(Mutex::new(kept)), bulk_slots }
     }
 
@@ -110,17 +112,20 @@ impl Pool {
     }
 
     fn multiplexed(&self, address: &str, lane: Lane) -> (PendingConnection, Arc<Semaphore>, Arc<BulkPool>) {
-        let open = || {
+        let mut kept = self.kept.lock();
+        kept.sweep();
+        let PoolState { lanes, dedicated, .. } = &mut *kept;
+        let mut open = || {
+            let node =
+                dedicated.entry(address.to_owned()).or_insert_with(|| NodeConnections::new(self.bulk_slots.clone()));
             let (connector, address) = (self.connector.clone(), address.to_owned());
             let connection = async move { connector.open(&address).await }.boxed().shared();
             tokio::spawn(connection.clone());
-            let bulk = BulkPool::new(self.connector.clone(), self.bulk_slots.clone());
+            let bulk = BulkPool::new(self.connector.clone(), node.clone());
             let streams = Arc::new(Semaphore::new(MAX_STREAMS as usize));
             Multiplexed { connection, streams, bulk, used: Instant::now() }
         };
-        let mut kept = self.kept.lock();
-        kept.sweep();
-        let lane = kept.lanes.entry((address.to_owned(), lane)).and_modify(|lane| match lane.connection.peek() {
+        let lane = lanes.entry((address.to_owned(), lane)).and_modify(|lane| match lane.connection.peek() {
             Some(opened) if !opened.as_ref().is_ok_and(|connection| connection.is_usable()) => *lane = open(),
             _ => lane.used = Instant::now(),
         });
@@ -144,7 +149,8 @@ impl PoolState {
         }
         self.swept = Instant::now();
         self.lanes.retain(|_, lane| lane.used.elapsed() < IDLE_TIMEOUT);
-        self.lanes.values().for_each(|lane| lane.bulk.sweep(IDLE_TIMEOUT));
+        self.dedicated.retain(|_, node| Arc::strong_count(node) > 1);
+        self.dedicated.values().for_each(|node| node.sweep(IDLE_TIMEOUT));
         self.idle.retain(|_, idle| {
             idle.retain(|(connection, since)| {
                 // A connection that stays busy is still writing a cancelled request, and holds its bytes.
@@ -157,7 +163,7 @@ impl PoolState {
 }
 
 impl Lease {
-    /// Returns the lane's dedicated connections, if its requests share a connection.
+    /// Returns the lane's access to dedicated connections, if its requests share a connection.
     pub(super) fn bulk(&self) -> Option<&Arc<BulkPool>> {
         match &self.share {
             Share::Stream { bulk, .. } => Some(bulk),

@@ -47,7 +47,7 @@ impl Remote {
     ) -> Result<Option<Answer>, CallError> {
         let lease = self.lease(address, Lane::Disk(disk), deadline).await?;
         let Some((pool, peer)) = lease.bulk().zip(lease.connection.http2_peer()) else { return Ok(None) };
-        let Some(mut connection) = pool.take(peer.address) else { return Ok(None) };
+        let Some((mut connection, _disk_slot)) = pool.take(&lease.connection) else { return Ok(None) };
         let request = Request::put(target).body(Pieces::new(pieces));
         let mut request = request.map_err(|error| CallError::NotSent(error.to_string()))?;
         let context = self.context(None, Some(disk));

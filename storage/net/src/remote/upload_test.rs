@@ -108,6 +108,18 @@ async fn long_uploads_reuse_a_dedicated_connection_and_short_ones_use_http2() {
 }
 
 #[tokio::test]
+async fn the_uploads_to_72_disks_of_a_node_share_a_dedicated_connection() {
+    let (_server, caller) = start(Protocol::Http2).await;
+    caller.warm_up().await;
+    let before = (caller.dedicated(), caller.seen.connections.load(SeqCst));
+    for _ in 0..72 {
+        Caller { disk: DiskId::random(), ..caller.clone() }.upload_intact(bulk::MIN_LEN).await;
+    }
+    assert_eq!(caller.dedicated(), before.0 + 72);
+    assert_eq!(caller.seen.connections.load(SeqCst), before.1 + 72, "only each disk's HTTP/2 connection is new");
+}
+
+#[tokio::test]
 async fn http3_opens_no_dedicated_connection() {
     let (_server, caller) = start(Protocol::Http3).await;
     for _ in 0..10 {
@@ -120,9 +132,9 @@ async fn http3_opens_no_dedicated_connection() {
 async fn uploads_beyond_the_limits_of_dedicated_connections_use_http2() {
     let (_server, caller) = start(Protocol::Http2).await;
     let mut stalled = JoinSet::new();
-    for disks in 1..=bulk::MAX_PER_PROCESS / bulk::MAX_PER_DISK + 1 {
+    for disks in 1..=bulk::MAX_PER_NODE / bulk::MAX_PER_DISK + 1 {
         let caller = Caller { disk: DiskId::random(), ..caller.clone() };
-        let limit = (disks * bulk::MAX_PER_DISK).min(bulk::MAX_PER_PROCESS);
+        let limit = (disks * bulk::MAX_PER_DISK).min(bulk::MAX_PER_NODE);
         let stall_several = async |stalled: &mut JoinSet<_>| {
             let before = Arc::strong_count(&caller.seen.stalled);
             for own in std::iter::repeat_n(caller.clone(), 3) {
@@ -169,7 +181,7 @@ async fn a_sweep_closes_idle_dedicated_connections() {
     let lease = caller.remote.pool.lease(&caller.address.to_string(), pool::Lane::Disk(caller.disk)).await.unwrap();
     for (max_idle, used) in [(LONG, 1), (Duration::ZERO, 0)] {
         let before = caller.dedicated();
-        lease.bulk().unwrap().sweep(max_idle);
+        lease.bulk().unwrap().node.sweep(max_idle);
         caller.upload_intact(bulk::MIN_LEN).await;
         assert_eq!(caller.dedicated(), before + used);
     }
