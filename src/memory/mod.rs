@@ -59,6 +59,7 @@ pub fn start(settings: &MemorySettings, process: Process) -> Result<()> {
         gauge!("cairn_memory_limit_bytes", "part" => part.name()).set(budget.limit(part) as f64);
     }
     ensure!(budget.install(), "the memory budget is already set");
+    memory::set_disks(process.disks);
     if settings.body_pool.is_none() {
         memory::allow_lending();
     }

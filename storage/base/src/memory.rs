@@ -15,6 +15,7 @@ const FULL_SCALE: u64 = 2 << 30;
 const MAX_PRESSURE: usize = 8;
 
 static BUDGET: OnceLock<Budget> = OnceLock::new();
+static DISKS: AtomicUsize = AtomicUsize::new(1);
 static PRESSURE: AtomicUsize = AtomicUsize::new(0);
 /// The bytes that uploads may borrow from the caches, and the steps by which the caches have shrunk for that.
 static LENDABLE: AtomicUsize = AtomicUsize::new(0);
@@ -109,6 +110,16 @@ impl Budget {
     pub fn install(self) -> bool {
         BUDGET.set(self).is_ok()
     }
+}
+
+/// Records how many disks share the budget. A server calls this when it installs the budget.
+pub fn set_disks(disks: usize) {
+    DISKS.store(disks.max(1), Relaxed);
+}
+
+/// Returns how many disks share the budget, at least one.
+pub fn disks() -> usize {
+    DISKS.load(Relaxed)
 }
 
 /// Returns the limit of a part, in bytes.

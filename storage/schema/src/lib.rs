@@ -114,6 +114,9 @@ fn options(cf: Cf, cache: &Cache) -> Options {
     // Most lookups during an apply miss: a new key, a new operation, a quota.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(if cf == Cf::Inline { 0.002 } else { 0.01 });
+    // The filter can make an empty memtable allocate a whole block. With the default of 1 MiB, twenty idle disks would
+    // use up the node's write buffers, and every write would cause a flush.
+    options.set_arena_block_size(memory::write_buffer(256 << 10));
     match cf {
         // Tombstones from bulk deletes must not slow down scans of their range.
         Cf::Current | Cf::Versions | Cf::General => options.add_compact_on_deletion_collector_factory(4096, 2048, 0.5),

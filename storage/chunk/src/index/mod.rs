@@ -359,7 +359,10 @@ fn database_options(options: &crate::Options) -> rocksdb::Options {
     out.set_block_based_table_factory(&table);
     // Hashes and checksums do not compress.
     out.set_compression_type(rocksdb::DBCompressionType::None);
-    out.set_write_buffer_size(memory::write_buffer(16 << 20));
+    // At the shared limit, RocksDB flushes the database that is written next, which is usually one of metadata. So all
+    // indexes together stay well below it.
+    let share = memory::limit(memory::Part::WriteBuffers) / 8 * 3 / memory::disks();
+    out.set_write_buffer_size(memory::write_buffer(16 << 20).min(share));
     // Flush the write-ahead log before it can use up the disk's reserve of free space.
     out.set_max_total_wal_size((options.reserve_bytes / 8).clamp(8 << 20, 64 << 20));
     let (open_files, shard_bits) = descriptors::budget().table_cache();
