@@ -82,11 +82,25 @@ fn run(arguments: Arguments) -> Result<u8> {
     if !matches!(arguments.command, Command::Client(_) | Command::Completions { .. } | Command::Man { .. }) {
         rustix::process::umask(Mode::RWXG | Mode::RWXO);
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread().event_interval(TASKS_PER_POLL).enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .event_interval(TASKS_PER_POLL)
+        .max_blocking_threads(cairn_storage::max_blocking_threads(disk_count(&arguments.command)))
+        .enable_all()
+        .build()?;
     let ended = command(&runtime, arguments.command);
     // A thread that is blocked on a disk must not keep the process alive.
     runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     ended
+}
+
+/// Returns the number of disks that the command serves. The command itself reports an invalid pattern.
+fn disk_count(command: &Command) -> usize {
+    let patterns = match command {
+        Command::Server(server) => &server.directories,
+        Command::Storage(node) => &node.directories,
+        _ => return 0,
+    };
+    directories::expand(patterns).map_or(0, |directories| directories.len())
 }
 
 fn command(runtime: &Runtime, command: Command) -> Result<u8> {

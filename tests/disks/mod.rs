@@ -2,6 +2,7 @@
 
 pub mod damage;
 mod erasure;
+mod many;
 mod rebalance;
 
 use std::fs;

@@ -181,6 +181,14 @@ impl Server {
         kib * 1024
     }
 
+    /// Counts the process's threads whose names start with `prefix`.
+    pub fn threads_named(&self, prefix: &str) -> usize {
+        let id = self.child.as_ref().expect("the server runs").id();
+        let threads = fs::read_dir(format!("/proc/{id}/task")).expect("the process is there").flatten();
+        let names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
+        names.filter(|name| name.starts_with(prefix)).count()
+    }
+
     /// All metrics, in Prometheus' text format.
     pub async fn metrics(&self) -> String {
         let answer = self.s3().send("GET", "/_cairn/metrics", "", Vec::new()).await.expect("a metrics response");

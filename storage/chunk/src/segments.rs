@@ -19,6 +19,7 @@ const DESCRIPTORS_PER_SEGMENT: usize = 2;
 
 pub struct Segments {
     dir: Arc<dyn SegmentDir>,
+    /// Runtime workers take this lock, so files are closed only after its release: closing may wait for the disk.
     state: Mutex<State>,
     pub corrupt: CorruptCopies,
     pub lost: LostSegments,
@@ -85,19 +86,22 @@ impl Segments {
         Ok(file)
     }
 
-    /// Returns the segment's file if it is open. Does not wait for the lock, whose holder may be closing a file.
+    /// Returns the segment's file if it is open. Does not wait for the lock.
     pub fn file_if_open(&self, number: u64) -> Option<Arc<dyn SegmentFile>> {
         self.state.try_lock()?.use_file(number)
     }
 
     fn remember(&self, number: u64, file: Arc<dyn SegmentFile>) {
         let mut state = self.state.lock();
+        let mut evicted = None;
         if state.open.len() >= descriptors::budget().per_cache / DESCRIPTORS_PER_SEGMENT {
             let oldest = state.open.iter().min_by_key(|(_, (_, used))| *used).map(|(number, _)| *number);
-            oldest.and_then(|oldest| state.open.remove(&oldest));
+            evicted = oldest.and_then(|oldest| state.open.remove(&oldest));
         }
         let now = state.clock;
-        state.open.insert(number, (file, now));
+        let replaced = state.open.insert(number, (file, now));
+        drop(state);
+        drop((evicted, replaced));
     }
 
     /// Registers a segment. It counts as sealed (no longer appended to) unless [`Segments::activate`] is called.
@@ -117,7 +121,9 @@ impl Segments {
     pub fn close(&self, number: u64) {
         let mut state = self.state.lock();
         if !state.known.get(&number).is_some_and(|known| known.is_missing) {
-            state.open.remove(&number);
+            let file = state.open.remove(&number);
+            drop(state);
+            drop(file);
         }
     }
 
@@ -161,12 +167,13 @@ impl Segments {
         let is_active = state.active == Some(number);
         let Some(known) = state.known.get_mut(&number) else { return Ok(None) };
         let was_missing = std::mem::replace(&mut known.is_missing, found.is_none());
+        let mut stale = None;
         let loss = match found {
             None => (!was_missing).then_some(Loss::Deleted),
             Some(len) => {
                 if was_missing {
                     // The restored file may differ from the one that is still open, so reopen it.
-                    state.open.remove(&number);
+                    stale = state.open.remove(&number);
                 }
                 let is_shorter = expected.is_some_and(|expected| len < expected);
                 if is_shorter {
@@ -182,6 +189,8 @@ impl Segments {
         if loss.is_some() {
             self.lost.record_loss(number);
         }
+        drop(guard);
+        drop(stale);
         Ok(loss)
     }
 
@@ -211,11 +220,13 @@ impl Segments {
     /// Forgets a segment whose file was removed.
     pub fn forget(&self, number: u64) {
         let mut state = self.state.lock();
-        state.open.remove(&number);
+        let file = state.open.remove(&number);
         if let Some(known) = state.known.remove(&number) {
             state.total.chunks -= known.live.chunks;
             state.total.bytes -= known.live.bytes;
         }
+        drop(state);
+        drop(file);
     }
 
     /// Registers a record that is about to be written. The segment counts as in use until the matching

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::client::Disks;
+use cairn_storage_base::timer;
 use cairn_storage_base::types::{ClusterId, NodeEntry, NodeId, Relation};
-use cairn_storage_base::{runtime, timer};
 use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::cluster::relay::Target;
 use cairn_storage_net::remote::{CallError, refuses_connections, resolve};
@@ -277,9 +277,10 @@ pub async fn keep(inner: Arc<Inner>) {
             (only_rows && age < SAVE_ROWS_INTERVAL) || (kept.is_like(&now) && age < SAVE_INTERVAL)
         };
         if now.map.epoch.0 > 0 && !kept.as_ref().is_some_and(is_kept) {
-            let saves = inner.local_disks().into_iter().filter(|disk| disk.is_up()).map(|disk| {
-                let (path, written) = (disk.path().to_owned(), now.clone());
-                runtime::spawn_blocking(move || {
+            let (disks, shared) = (inner.local_disks(), Arc::new(now.clone()));
+            let saves = disks.iter().filter(|disk| disk.is_up()).map(|disk| {
+                let (path, written) = (disk.path().to_owned(), shared.clone());
+                disk.state_writes.run(move || {
                     if let Err(error) = written.save(&path) {
                         tracing::warn!(path = %path.display(), %error, "failed to save the cluster map");
                     }

@@ -13,8 +13,8 @@ use cairn_storage_api::client::upgrade::{OLD_GATEWAY_WINDOW, commit_level};
 use cairn_storage_api::client::{Disks, ServiceError};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::status::LevelReport;
+use cairn_storage_base::timer;
 use cairn_storage_base::types::{Level, Levels, ROOT_GROUP};
-use cairn_storage_base::{runtime, timer};
 use futures::future::join_all;
 use parking_lot::{Mutex, RwLock};
 use rand::seq::IteratorRandom;
@@ -107,7 +107,7 @@ async fn raise(inner: &Inner, disks: &[Arc<LocalDisk>], levels: Levels) -> Resul
     let writes = disks.iter().filter(|disk| disk.identity_file.levels() != levels).map(async |disk| {
         let file = disk.identity_file.clone();
         let write = move || file.update(|identity| identity.levels = identity.levels.merge(levels));
-        let cause = match tokio::time::timeout(WRITE_TIMEOUT, runtime::spawn_blocking(write)).await {
+        let cause = match tokio::time::timeout(WRITE_TIMEOUT, disk.state_writes.run(write)).await {
             Ok(Ok(Ok(()))) => return Ok(()),
             Ok(Ok(Err(error))) => error.to_string(),
             Ok(Err(error)) => error.to_string(),

@@ -8,6 +8,7 @@
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "all other code calls these wrappers")]
 
+mod blocking;
 mod file_system;
 mod thread;
 
@@ -16,6 +17,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::task::Waker;
 
+pub use self::blocking::{BlockingShare, chunk_readers, index_readers, max_blocking_threads};
 pub use self::file_system::{FileSystem, device, file_system, simulate_sync};
 pub use self::thread::{Condvar, Thread, block_on, spawn_blocking, spawn_thread};
 

@@ -319,7 +319,9 @@ impl Replica {
             tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await.ok()?.ok()?;
         }
         let (store, db) = (self.store.clone(), self.disk.clone());
+        let permit = db.readers().clone().acquire_owned().await.ok()?;
         let read = move || {
+            let _permit = permit;
             // Every change to the state changes the marker.
             let is_at_marker = || store.applied().ok().flatten().is_some_and(|applied| applied == *marker);
             if DiskDb::is_raft_family(&family) || !is_at_marker() {

@@ -23,6 +23,7 @@ use cairn_storage_api::status::{
 };
 use cairn_storage_base::ballast::{self, Ballast};
 use cairn_storage_base::probe::Probe;
+use cairn_storage_base::runtime::BlockingShare;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Epoch};
 use cairn_storage_base::{durable, runtime};
 use cairn_storage_chunk as chunk;
@@ -34,7 +35,6 @@ use cairn_storage_repair::{RangeProgress, Scrub, WalkProgress};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub use self::absent::AbsentDisk;
@@ -45,8 +45,8 @@ use super::metadata_dir::{LOST_META, META, MetadataDir, MetadataVolume, failure_
 use super::options::NodeOptions;
 use super::reserve::Reserve;
 
-/// Maximum number of concurrent chunk index lookups per disk.
-const MAX_INDEX_LOOKUPS: usize = 16;
+/// Maximum number of unfinished writes of the cluster map and the cluster level per disk.
+const MAX_STATE_WRITES: usize = 4;
 /// How long to wait for a chunk store to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -154,7 +154,9 @@ pub struct LocalDisk {
     /// The contents of `cairn.json` at the last successful identity check, so that unchanged bytes are not parsed
     /// again.
     checked_identity: Mutex<Option<Vec<u8>>>,
-    index_lookups: Arc<Semaphore>,
+    index_lookups: BlockingShare,
+    /// Threads for writes of the node's state files, whose callers time out and write again.
+    pub state_writes: BlockingShare,
     down: AtomicBool,
     /// Cancels the disk's background tasks.
     pub stop: CancellationToken,
@@ -192,6 +194,7 @@ impl LocalDisk {
             segment_len: options.segment_len,
             reserve_bytes: reserve,
             ballast: Some(Arc::new(Ballast::new(&directory.path, reserve))),
+            readers: runtime::chunk_readers(options.directories.len()),
             block_cache: Some(memory.cache.blocks.clone()),
             write_buffer_manager: Some(memory.cache.write_buffers.clone()),
             ..chunk::Options::default()
@@ -212,6 +215,9 @@ impl LocalDisk {
                 ChunkError::Index(why) if is_corruption(why) => FailureKind::IndexDamaged.because(error),
                 _ => DiskFailure::of_system(error),
             })?;
+        if volume.is_none() {
+            db.share_disk(store.share());
+        }
         let stop = CancellationToken::new();
         let metadata_scans = Arc::new(MetadataScans::new(db.clone(), stop.clone()));
         let scans = metadata_scans.clone();
@@ -227,7 +233,8 @@ impl LocalDisk {
             probe: Probe::new(&directory.path),
             file_system,
             checked_identity: Mutex::default(),
-            index_lookups: Arc::new(Semaphore::new(MAX_INDEX_LOOKUPS)),
+            index_lookups: BlockingShare::new(runtime::index_readers(options.directories.len())),
+            state_writes: BlockingShare::new(MAX_STATE_WRITES),
             directory,
             store,
             db,
@@ -347,13 +354,7 @@ impl LocalDisk {
         &self,
         work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
     ) -> Result<T, DiskError> {
-        let gone = |error: &dyn std::fmt::Display| DiskError::Unavailable(error.to_string());
-        let place = self.index_lookups.clone().acquire_owned().await.map_err(|error| gone(&error))?;
-        let work = move || {
-            let _place = place;
-            work()
-        };
-        runtime::spawn_blocking(work).await.unwrap_or_else(|error| Err(gone(&error)))
+        self.index_lookups.run(work).await.unwrap_or_else(|error| Err(DiskError::Unavailable(error.to_string())))
     }
 
     /// Looks up each chunk in the index, and maps its copy with `describe`. A chunk without a copy yields `None`.
