@@ -120,6 +120,8 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         Body::TransferLeader { from: vote, to: ReplicaId(2), last },
         Body::SnapshotFrame { transfer: 1, number: 300, frame: ByteBuf::from(vec![1, 2, 3]) },
         Body::SnapshotEnd { transfer: 1, frames: 2, digest: [7; 32], vote, last, membership: (&stored).into() },
+        Body::SnapshotFrameAt { transfer: 1, offset: 300, frame: vec![1, 2, 3].into() },
+        Body::SnapshotProgress { transfer: 1 },
         Body::Command(ByteBuf::from(vec![1, 2, 3])),
         Body::Query(Box::new(Query::Referenced { hashes: vec![[7; 32]] })),
         Body::AddLearner { replica: ReplicaId(2), disk: DISK },
@@ -137,6 +139,7 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         Reply::NotLeader(Some((ReplicaId(2), DISK))),
         Reply::Unavailable("why".to_owned()),
         Reply::Installing,
+        Reply::SnapshotProgress(crate::transfer::Progress::default()),
     ];
     replies.extend(samples::results().into_iter().map(Reply::Command));
     let messages = bodies.into_iter().filter_map(|body| Message { to, body }.encode().ok()).map(|bytes| (0, bytes));

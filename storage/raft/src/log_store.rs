@@ -21,6 +21,7 @@ use crate::disk_db::writer::Change;
 use crate::disk_db::{DiskDb, keys};
 use crate::lease::Leases;
 use crate::log_cache::{LogCache, LogSize};
+use crate::retention::LogHolds;
 use crate::settings::Settings;
 
 /// A replica's log. Clones share the same state.
@@ -36,6 +37,7 @@ struct Shared {
     append_bytes: u64,
     state: Mutex<State>,
     leases: Arc<Leases>,
+    holds: Arc<LogHolds>,
 }
 
 /// The log's state, including changes that are not yet on disk.
@@ -137,6 +139,7 @@ impl Log {
             append_bytes: settings.append_bytes,
             state: Mutex::new(state),
             leases: Arc::default(),
+            holds: Arc::default(),
         };
         Ok(Self { shared: Arc::new(shared) })
     }
@@ -144,6 +147,11 @@ impl Log {
     /// Returns the replica's leases. The log owns them because it sees every vote and membership before any peer does.
     pub(crate) fn leases(&self) -> &Arc<Leases> {
         &self.shared.leases
+    }
+
+    /// Returns the holds that keep entries from being purged.
+    pub(crate) fn holds(&self) -> &Arc<LogHolds> {
+        &self.shared.holds
     }
 
     /// Whether the log has neither a vote nor an entry.

@@ -36,8 +36,8 @@ pub struct Settings {
     /// The entry count that a log must also exceed to be purged; see `log_bytes`. A log of four times `log_bytes` is
     /// purged however few entries it has.
     pub log_entries: u64,
-    /// Up to this log size, a leader retains the entries that follow a snapshot it is sending. Above half of it,
-    /// commands are throttled so that lagging replicas can catch up.
+    /// A leader retains the entries that follow a snapshot it is sending, up to this log size plus twice the bytes
+    /// sent. Above half of that sum, commands are throttled so that lagging replicas can catch up.
     pub log_held_bytes: u64,
     /// The maximum bytes of entries per append message, unless a single entry is larger.
     pub append_bytes: u64,

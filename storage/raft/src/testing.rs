@@ -134,7 +134,7 @@ impl StateMachineStore for Toy {
         self.wipe()?;
         // Take longer than the sender waits for one response.
         #[allow(clippy::disallowed_methods, reason = "stores may block")]
-        std::thread::sleep(4 * crate::group::replica::INSTALL_RESPONSE_TIMEOUT);
+        std::thread::sleep(4 * crate::group::snapshot::receive::INSTALL_RESPONSE_TIMEOUT);
         let family = self.db.cf_handle(TOY).expect("the toy's column family");
         let mut batch = WriteBatch::default();
         while let Some(frame) = frames.next_frame()? {

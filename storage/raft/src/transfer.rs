@@ -1,65 +1,47 @@
-//! Snapshot transfers. The sender retains the log entries that follow the snapshot until it has arrived. The receiver
-//! spools the frames to a file until all have arrived, so an interrupted transfer changes nothing and only one frame is
-//! in memory at a time.
+//! The spool file of an incoming snapshot. It collects the frames until all have arrived, so an interrupted transfer
+//! changes nothing. Frames may arrive in any order and more than once: each is written at its own offset, so none waits
+//! in memory.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::meta::StoreError;
-use parking_lot::Mutex;
+use cairn_storage_base::durable;
+use rustix::fs::{FallocateFlags, fallocate};
+use serde::{Deserialize, Serialize};
 
 use crate::store::SnapshotFrames;
 
 /// The maximum frame size, in bytes.
 const MAX_FRAME: u32 = 16 << 20;
+/// The bytes of the length that precedes each frame. Offsets include them, so this is part of the protocol.
+const HEADER_LEN: u64 = 4;
+/// How far beyond the first missing byte a frame may start. This allows 550 MB/s at a round trip of 30 ms.
+pub(crate) const MAX_WINDOW: u64 = 16 << 20;
+/// The maximum number of frames beyond the first missing one.
+const MAX_FRAMES_AHEAD: usize = 4096;
+/// The spool is flushed, and later freed, in steps of this many bytes.
+const STEP_BYTES: u64 = 16 << 20;
 
-/// How long the log is still retained after a snapshot transfer ends. By then the entries that follow the snapshot are
-/// being replicated, and openraft itself does not purge those.
-const RETAIN_AFTER_TRANSFER: Duration = Duration::from_secs(5);
-
-/// The snapshots that a replica is sending. A receiver needs the entries after its snapshot. If they were purged
-/// meanwhile, it would need another snapshot and might never catch up.
-#[derive(Default)]
-pub(crate) struct OutgoingSnapshots(Mutex<BTreeMap<u64, RetainedLog>>);
-
-struct RetainedLog {
-    /// The index of the last log entry that the snapshot includes.
-    index: u64,
-    ended: Option<Instant>,
+/// Returns the distance from a frame's offset to that of the next.
+pub(crate) fn spooled_len(frame: &[u8]) -> u64 {
+    HEADER_LEN + frame.len() as u64
 }
 
-impl OutgoingSnapshots {
-    /// Retains the entries after `index` while the returned guard lives, and briefly afterwards.
-    pub(crate) fn begin(self: &Arc<Self>, index: u64) -> LogRetentionGuard {
-        let mut held = self.0.lock();
-        let number = held.last_key_value().map_or(0, |(last, _)| last + 1);
-        held.insert(number, RetainedLog { index, ended: None });
-        LogRetentionGuard { sending: self.clone(), number }
-    }
-
-    /// Returns the last index that may be purged, or `None` if no transfer restricts it.
-    pub(crate) fn may_be_cut_to(&self) -> Option<u64> {
-        let mut held = self.0.lock();
-        held.retain(|_, held| held.ended.is_none_or(|ended| ended.elapsed() < RETAIN_AFTER_TRANSFER));
-        held.values().map(|held| held.index).min()
-    }
+/// The frames that a receiver has, by their offsets.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    first_missing: u64,
+    ahead: BTreeSet<u64>,
 }
 
-/// Guard that keeps a replica's log from being purged during one snapshot transfer.
-pub(crate) struct LogRetentionGuard {
-    sending: Arc<OutgoingSnapshots>,
-    number: u64,
-}
-
-impl Drop for LogRetentionGuard {
-    fn drop(&mut self) {
-        if let Some(held) = self.sending.0.lock().get_mut(&self.number) {
-            held.ended = Some(Instant::now());
-        }
+impl Progress {
+    pub(crate) fn contains(&self, offset: u64) -> bool {
+        offset < self.first_missing || self.ahead.contains(&offset)
     }
 }
 
@@ -67,9 +49,13 @@ impl Drop for LogRetentionGuard {
 pub(crate) struct Incoming {
     transfer: u64,
     path: PathBuf,
-    file: BufWriter<File>,
+    file: File,
+    progress: Progress,
+    /// The number and the digest of the frames before the first missing one.
     frames: u64,
     digest: Digest,
+    unflushed: u64,
+    written: Instant,
 }
 
 /// The frame count and digest that the receiver must have at the end of a snapshot transfer.
@@ -81,7 +67,7 @@ pub(crate) struct Sent {
 
 /// BLAKE3 of a snapshot's frames and their lengths.
 #[derive(Default)]
-pub(crate) struct Digest(blake3::Hasher);
+pub(crate) struct Digest(Box<blake3::Hasher>);
 
 impl Digest {
     pub(crate) fn update(&mut self, frame: &[u8]) {
@@ -96,8 +82,9 @@ impl Digest {
 impl Incoming {
     /// Creates the file at `path` that buffers the frames of a transfer. Blocks the thread.
     pub(crate) fn create(path: PathBuf, transfer: u64) -> io::Result<Self> {
-        let file = BufWriter::new(File::create(&path)?);
-        Ok(Self { transfer, path, file, frames: 0, digest: Digest::default() })
+        let file = File::options().read(true).write(true).create_new(true).open(&path)?;
+        let (progress, digest) = Default::default();
+        Ok(Self { transfer, path, file, progress, frames: 0, digest, unflushed: 0, written: Instant::now() })
     }
 
     /// Whether this is the given transfer, with exactly `frames` frames received.
@@ -105,26 +92,73 @@ impl Incoming {
         self.transfer == transfer && self.frames == frames
     }
 
-    /// Appends a frame to the file and adds it to the digest. Blocks the thread.
-    pub(crate) fn push(&mut self, frame: &[u8]) -> io::Result<()> {
+    /// Returns the frames received, if this is the given transfer.
+    pub(crate) fn progress(&self, transfer: u64) -> Option<&Progress> {
+        (self.transfer == transfer).then_some(&self.progress)
+    }
+
+    pub(crate) fn first_missing(&self) -> u64 {
+        self.progress.first_missing
+    }
+
+    /// Returns the time since the last new frame.
+    pub(crate) fn idle_for(&self) -> Duration {
+        self.written.elapsed()
+    }
+
+    /// Writes a frame, unless it has arrived before. After an error, the spool must be dropped. Blocks the thread.
+    pub(crate) fn write(&mut self, offset: u64, frame: &[u8]) -> io::Result<()> {
+        if self.progress.contains(offset) {
+            return Ok(());
+        }
+        if offset - self.first_missing() > MAX_WINDOW || self.progress.ahead.len() > MAX_FRAMES_AHEAD {
+            return Err(io::Error::other("a snapshot frame is too far ahead of a missing one"));
+        }
         let len = u32::try_from(frame.len()).ok().filter(|len| *len <= MAX_FRAME);
         let len =
             len.ok_or_else(|| io::Error::other(format!("a snapshot frame is too large (limit {MAX_FRAME} bytes)")))?;
-        self.file.write_all(&len.to_le_bytes())?;
-        self.file.write_all(frame)?;
-        self.digest.update(frame);
-        self.frames += 1;
+        self.file.write_all_at(&len.to_le_bytes(), offset)?;
+        self.file.write_all_at(frame, offset + HEADER_LEN)?;
+        if offset == self.first_missing() {
+            self.advance(frame);
+        } else {
+            self.progress.ahead.insert(offset);
+        }
+        while self.progress.ahead.remove(&self.progress.first_missing) {
+            let next = self.read(self.first_missing())?;
+            self.advance(&next);
+        }
+        self.unflushed += spooled_len(frame);
+        if self.unflushed >= STEP_BYTES {
+            // Not for durability: a link that outruns the disk would pile up dirty pages, and stall the log's fsyncs.
+            durable::sync_data(&self.file)?;
+            self.unflushed = 0;
+        }
+        self.written = Instant::now();
+        metrics::counter!("cairn_raft_snapshot_received_bytes_total").increment(spooled_len(frame));
         Ok(())
     }
 
+    fn advance(&mut self, frame: &[u8]) {
+        self.digest.update(frame);
+        self.frames += 1;
+        self.progress.first_missing += spooled_len(frame);
+    }
+
+    fn read(&self, offset: u64) -> io::Result<Vec<u8>> {
+        let mut len = [0; 4];
+        self.file.read_exact_at(&mut len, offset)?;
+        let mut frame = vec![0; u32::from_le_bytes(len).min(MAX_FRAME) as usize];
+        self.file.read_exact_at(&mut frame, offset + HEADER_LEN)?;
+        Ok(frame)
+    }
+
     /// Verifies the digest and returns a reader for the received frames. Blocks the thread.
-    pub(crate) fn finish(mut self, digest: [u8; 32]) -> io::Result<Received> {
+    pub(crate) fn finish(self, digest: [u8; 32]) -> io::Result<Received> {
         if self.digest.finish() != digest {
             return Err(io::Error::other("the received snapshot does not match the sender's digest"));
         }
-        self.file.flush()?;
-        let file = BufReader::new(File::open(&self.path)?);
-        Ok(Received { file, left: self.frames, incoming: self })
+        Ok(Received { incoming: self, offset: 0, freed: 0 })
     }
 }
 
@@ -135,32 +169,29 @@ impl Drop for Incoming {
     }
 }
 
-/// A completely received snapshot, whose frames are read back from its file.
+/// A completely received snapshot, whose frames are read back from its file. The file shrinks meanwhile, so that the
+/// disk need not hold the snapshot twice.
 pub(crate) struct Received {
-    file: BufReader<File>,
-    left: u64,
-    /// Keeps the file until the last frame is read.
-    #[allow(dead_code, reason = "held for its drop")]
     incoming: Incoming,
-}
-
-impl Received {
-    fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
-        if self.left == 0 {
-            return Ok(None);
-        }
-        let mut len = [0; 4];
-        self.file.read_exact(&mut len)?;
-        let mut frame = vec![0; u32::from_le_bytes(len).min(MAX_FRAME) as usize];
-        self.file.read_exact(&mut frame)?;
-        self.left -= 1;
-        Ok(Some(frame))
-    }
+    offset: u64,
+    freed: u64,
 }
 
 impl SnapshotFrames for Received {
     fn next_frame(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
-        self.read().map_err(|error| StoreError::Disk(format!("a received snapshot cannot be read: {error}")))
+        if self.offset >= self.incoming.first_missing() {
+            return Ok(None);
+        }
+        let frame = self.incoming.read(self.offset);
+        let frame = frame.map_err(|error| StoreError::Disk(format!("a received snapshot cannot be read: {error}")))?;
+        self.offset += spooled_len(&frame);
+        if self.offset - self.freed >= STEP_BYTES {
+            // On a file system without holes, the space returns when the file is removed.
+            let punch = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+            let _ = fallocate(&self.incoming.file, punch, self.freed, STEP_BYTES);
+            self.freed += STEP_BYTES;
+        }
+        Ok(Some(frame))
     }
 
     fn marker(&self) -> Option<&[u8]> {
@@ -173,36 +204,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_is_retained_from_the_oldest_transfer_until_shortly_after_it_ends() {
-        let sending = Arc::new(OutgoingSnapshots::default());
-        assert_eq!(sending.may_be_cut_to(), None);
-        let (first, second) = (sending.begin(7), sending.begin(9));
-        assert_eq!(sending.may_be_cut_to(), Some(7));
-        drop(first);
-        assert_eq!(sending.may_be_cut_to(), Some(7), "the following entries are not being replicated yet");
-        sending.0.lock().get_mut(&0).unwrap().ended = Instant::now().checked_sub(RETAIN_AFTER_TRANSFER);
-        assert_eq!(sending.may_be_cut_to(), Some(9));
-        drop(second);
+    fn snapshot_frames_round_trip_in_any_order_and_the_file_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("1-2");
+        let (sent, offsets) = ([&b"one"[..], b"", b"three"], [0, 7, 11]);
+        let mut digest = Digest::default();
+        sent.iter().for_each(|frame| digest.update(frame));
+        for order in [&[0, 1, 2][..], &[2, 1, 0], &[0, 2, 2, 0, 1, 1]] {
+            let mut incoming = Incoming::create(path.clone(), 7).unwrap();
+            for number in order {
+                incoming.write(offsets[*number], sent[*number]).unwrap();
+            }
+            assert!(incoming.is_at(7, 3) && !incoming.is_at(7, 2) && !incoming.is_at(8, 3));
+            let mut received = incoming.finish(digest.finish()).unwrap();
+            assert!(std::iter::from_fn(|| received.next_frame().unwrap()).eq(sent));
+            drop(received);
+            assert!(!path.exists());
+        }
     }
 
     #[test]
-    fn frames_round_trip_and_the_file_is_removed() {
+    fn a_snapshot_frame_beyond_the_window_and_a_wrong_digest_are_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("1-2");
-        let mut incoming = Incoming::create(path.clone(), 7).unwrap();
-        let mut digest = Digest::default();
-        for frame in [&b"one"[..], b"", b"three"] {
-            incoming.push(frame).unwrap();
-            digest.update(frame);
-        }
-        assert!(incoming.is_at(7, 3) && !incoming.is_at(7, 2) && !incoming.is_at(8, 3));
-        let mut received = incoming.finish(digest.finish()).unwrap();
-        let mut frames = Vec::new();
-        while let Some(frame) = received.next_frame().unwrap() {
-            frames.push(frame);
-        }
-        assert_eq!(frames, [&b"one"[..], b"", b"three"]);
-        drop(received);
-        assert!(!path.exists());
+        let mut incoming = Incoming::create(dir.path().join("1-2"), 7).unwrap();
+        assert!(incoming.write(MAX_WINDOW + 1, b"far").is_err() && incoming.write(u64::MAX, b"far").is_err());
+        assert!(incoming.finish([0; 32]).is_err());
     }
 }

@@ -142,7 +142,13 @@ pub async fn spread_leaders(view: Arc<View>) {
     loop {
         tokio::time::sleep(HAND_OVER_INTERVAL).await;
         handed.retain(|_, at| at.elapsed() < HAND_OVER_COOLDOWN);
-        let may = |group, to| !handed.contains_key(&(group, to));
+        // A lagging voter cannot win the election, and any new leader would have to send its snapshot from the start.
+        let lagging = inner.replicas.lagging_voters();
+        let may = |group, to| {
+            !handed.contains_key(&(group, to))
+                && !lagging.iter().any(|voter| (voter.group, voter.replica) == (group, to))
+                && !inner.replicas.is_sending_snapshot(group)
+        };
         let found = controller::group_to_hand_over(&inner.map(), &**inner, &inner.leaders(), inner.node, may);
         if let Some((group, to)) = found {
             handed.insert((group, to), Instant::now());

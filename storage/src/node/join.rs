@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_storage_api::cluster::{StartError, secret};
-use cairn_storage_base::types::{ClusterId, Epoch};
+use cairn_storage_base::types::{ClusterId, Epoch, Level};
 use cairn_storage_net::cluster::ballot::Next;
 use cairn_storage_net::cluster::formation::{Formation, Record};
 use cairn_storage_net::cluster::peers::SavedState;
@@ -20,6 +20,7 @@ use cairn_storage_net::wire::View;
 use futures::future::join_all;
 use parking_lot::Mutex;
 
+use super::level::NodeLevels;
 use super::options::NodeOptions;
 use super::{blocking, metadata_dir};
 
@@ -269,10 +270,14 @@ fn refused(address: &str, text: &str) -> StartError {
     })
 }
 
-/// Carries Raft's messages to other nodes.
-pub struct Transport(pub Arc<Remote>);
+/// Carries Raft's messages to other nodes. Only a running node has levels.
+pub struct Transport(pub Arc<Remote>, pub Option<Arc<NodeLevels>>);
 
 impl cairn_storage_raft::RemoteTransport for Transport {
+    fn level(&self) -> Level {
+        self.1.as_ref().map_or(Level::V1, |levels| levels.get().active)
+    }
+
     fn send(
         &self,
         from: Option<cairn_storage_base::types::DiskId>,

@@ -56,6 +56,11 @@ impl Replicas {
         })
     }
 
+    /// Whether a replica is catching up by a snapshot of `group` from this process. Another leader would start over.
+    pub fn is_sending_snapshot(&self, group: GroupId) -> bool {
+        leader_of(&self.inner.replicas(group)).is_some_and(|leader| leader.log.holds().has_receiver())
+    }
+
     /// Returns the voters that lag in the groups which this process leads.
     pub fn lagging_voters(&self) -> Vec<LaggingVoter> {
         let lags = self.inner.lags.lock();

@@ -11,7 +11,7 @@ use serde_bytes::ByteBuf;
 use super::repair::{RepairReply, RepairRequest};
 use crate::consensus::codec::{self, FormatError, LogIdV1, StoredMembershipV1, VoteV1};
 use crate::consensus::{Consensus, LogId, SnapshotMeta, Vote};
-use crate::transfer::Sent;
+use crate::transfer::{Progress, Sent};
 
 const VERSION: u8 = 2;
 
@@ -64,6 +64,17 @@ pub(crate) enum Body {
     SetVoters(Vec<(ReplicaId, DiskId)>),
     /// A request from a replica that is repairing damaged metadata. Sent only at cluster level 2 or higher.
     Repair(RepairRequest),
+    /// One frame of a snapshot, from cluster level 6. Once the frame at offset 0 is acknowledged, the others may be sent
+    /// in any order and repeatedly.
+    SnapshotFrameAt {
+        transfer: u64,
+        offset: u64,
+        frame: Bytes,
+    },
+    /// Requests the offsets of the frames that have arrived, from cluster level 6.
+    SnapshotProgress {
+        transfer: u64,
+    },
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -89,6 +100,7 @@ pub(crate) enum Reply {
     /// The snapshot has arrived and is being installed; the sender should poll again.
     Installing,
     Repair(RepairReply),
+    SnapshotProgress(Progress),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

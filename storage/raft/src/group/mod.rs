@@ -13,6 +13,7 @@ pub(crate) mod replica;
 pub(crate) mod replicas;
 mod restart;
 mod service;
+pub(crate) mod snapshot;
 pub(crate) mod space;
 mod stall;
 mod upkeep;

@@ -5,8 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_storage_base::runtime;
-use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
+use cairn_storage_base::types::{DiskId, GroupId, Level, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
@@ -19,16 +18,15 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, StorageError};
 use parking_lot::Mutex;
-use serde_bytes::ByteBuf;
 
 use super::append_size::AppendSize;
 use super::message::{Address, AppendV1, Body, Message, Reply};
 use super::replica::Replica;
 use super::replicas::Inner;
+use super::snapshot::send::{Peer, SendError, Statistics, Transfer};
 use crate::consensus::{Consensus, Entry, LogId, Payload, Snapshot, Vote};
 use crate::lease::Leases;
 use crate::state_machine::SnapshotData;
-use crate::transfer::{Digest, Sent};
 
 /// A message did not arrive, or its reply did not come back.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -46,6 +44,11 @@ pub trait RemoteTransport: Send + Sync + 'static {
         message: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Bytes, TransportError>>;
+
+    /// Returns the cluster's active level, which decides the messages that a snapshot is sent with.
+    fn level(&self) -> Level {
+        Level::V1
+    }
 }
 
 type Failure = RPCError<Consensus>;
@@ -139,45 +142,26 @@ impl Connection {
             reply => Ok(reply),
         }
     }
+}
 
-    async fn send_frame(&self, transfer: u64, number: u64, frame: Vec<u8>) -> Result<(), Unreachable<Consensus>> {
-        match self.route()? {
-            Route::Local(replica) => replica.receive_frame(transfer, number, frame).await.map_err(unreachable),
-            Route::Remote(transport, to) => {
-                let body = Body::SnapshotFrame { transfer, number, frame: ByteBuf::from(frame) };
-                match self.send(&*transport, to, body, FRAME_TIMEOUT).await? {
-                    Reply::SnapshotFrame => Ok(()),
-                    _ => Err(unreachable("unexpected reply type")),
-                }
-            }
+impl Peer for Connection {
+    fn call(&self, body: Body) -> BoxFuture<'_, Result<Reply, SendError>> {
+        fn aborted(why: impl ToString) -> SendError {
+            SendError::Aborted(why.to_string())
         }
-    }
-
-    async fn send_end(
-        &self,
-        transfer: u64,
-        sent: Sent,
-        vote: Vote,
-        meta: &crate::consensus::SnapshotMeta,
-    ) -> Result<Vote, Unreachable<Consensus>> {
-        loop {
-            let vote = match self.route()? {
+        Box::pin(async move {
+            match self.route().map_err(aborted)? {
                 Route::Local(replica) => {
-                    replica.finish_transfer(transfer, sent, vote, meta.clone()).await.map_err(unreachable)?
+                    let reply = tokio::time::timeout(FRAME_TIMEOUT, replica.receive_snapshot(body)).await;
+                    reply.map_err(|late| SendError::Interrupted(late.to_string()))?.map_err(aborted)
                 }
                 Route::Remote(transport, to) => {
-                    let body = Body::snapshot_end(transfer, sent, &vote, meta);
-                    match self.send(&*transport, to, body, FRAME_TIMEOUT).await? {
-                        Reply::SnapshotEnd(vote) => Some(vote.into()),
-                        Reply::Installing => None,
-                        _ => return Err(unreachable("unexpected reply type")),
-                    }
+                    let message = Message { to, body }.encode().map_err(aborted)?;
+                    let reply = transport.send(Some(self.from), self.disk, message, FRAME_TIMEOUT).await;
+                    Reply::decode(&reply.map_err(|lost| SendError::Interrupted(lost.0))?).map_err(aborted)
                 }
-            };
-            if let Some(vote) = vote {
-                return Ok(vote);
             }
-        }
+        })
     }
 }
 
@@ -304,44 +288,40 @@ impl RaftNetworkV2<Consensus> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Consensus>, StreamingError<Consensus>> {
-        let Snapshot { meta, snapshot: mut frames } = snapshot;
-        let replicas = self.registry.upgrade().map(|registry| registry.replicas(self.group)).unwrap_or_default();
-        let sender = replicas.iter().find(|replica| replica.disk.disk() == self.from);
-        let _hold = sender.map(|sender| sender.sending.begin(meta.last_log_id.as_ref().map_or(0, LogId::index)));
-        let transfer = rand::random();
-        let mut number = 0;
-        let mut digest = Digest::default();
-        let send = async {
-            loop {
-                let read = runtime::spawn_blocking(move || {
-                    let frame = frames.next_frame();
-                    (frames, frame)
-                });
-                let frame;
-                (frames, frame) = read.await.map_err(unreachable)?;
-                if let (Err(error), Some(sender)) = (&frame, sender)
-                    && sender.disk.note_read_error(&error.to_string())
-                {
-                    // Report a network error, so that the transfer is retried after the repair. A storage error would
-                    // stop this replica.
-                    return Err(unreachable(error.clone()).into());
-                }
-                let frame = frame.map_err(|error| {
-                    StorageError::read_snapshot(Some(meta.signature()), BoxedErrorSource::from_error(&error))
-                })?;
-                let Some(frame) = frame else { break };
-                digest.update(&frame);
-                self.send_frame(transfer, number, frame).await?;
-                number += 1;
-            }
-            let sent = Sent { frames: number, digest: digest.finish() };
-            let vote = self.send_end(transfer, sent, vote, &meta).await?;
-            metrics::counter!("cairn_raft_snapshots_sent_total").increment(1);
-            Ok(SnapshotResponse::new(vote))
+        let Snapshot { meta, snapshot: frames } = snapshot;
+        let (group, replica) = (self.group, self.target);
+        let found = self.registry.upgrade().and_then(|registry| {
+            let sender = registry.replicas(group).iter().find(|sender| sender.disk.disk() == self.from)?.clone();
+            let hold = sender.log.holds().begin(replica, meta.last_log_id.as_ref().map_or(0, LogId::index));
+            let level = registry.transport.as_ref().map_or(Level::NEWEST, |transport| transport.level());
+            Some((Arc::downgrade(&sender.disk), hold, level, registry.snapshot_frames.clone()))
+        });
+        let (disk, hold, level, budget) = found.ok_or_else(|| unreachable("the sending replica is not running"))?;
+        let mut transfer = Transfer::new(&*self, level >= Level::V6, &budget, hold);
+        let result = tokio::select! {
+            closed = cancel => return Err(closed.into()),
+            result = Box::pin(transfer.run(frames, vote, &meta)) => result,
         };
-        tokio::select! {
-            closed = cancel => Err(closed.into()),
-            result = send => result,
+        let Statistics { frames, bytes, sent_bytes, round_trips, resumptions } = transfer.statistics;
+        match result {
+            Ok(vote) => {
+                tracing::info!(%group, %replica, bytes, sent_bytes, frames, round_trips, resumptions, "sent a Raft snapshot");
+                metrics::counter!("cairn_raft_snapshots_sent_total").increment(1);
+                Ok(SnapshotResponse::new(vote))
+            }
+            // A storage error stops this replica. Damage is reported as a network error instead, so that the transfer
+            // is retried after the repair.
+            Err(SendError::Read(error))
+                if !disk.upgrade().is_some_and(|disk| disk.note_read_error(&error.to_string())) =>
+            {
+                Err(StorageError::read_snapshot(Some(meta.signature()), BoxedErrorSource::from_error(&error)).into())
+            }
+            Err(error) => {
+                if transfer.has_begun() {
+                    tracing::warn!(%group, %replica, sent_bytes, %error, "failed to send a Raft snapshot; will start over");
+                }
+                Err(unreachable(error).into())
+            }
         }
     }
 }

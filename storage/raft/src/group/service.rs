@@ -24,9 +24,8 @@ use super::message::{Address, Body, Message, Reply};
 use super::read::{leased_object, read_index};
 use super::replica::Replica;
 use super::replicas::{ChangeError, Inner, Replicas};
-use crate::consensus::{LogId, SnapshotMeta, codec};
+use crate::consensus::{LogId, codec};
 use crate::proposer::RequestFailure;
-use crate::transfer::Sent;
 
 /// How many bytes an encoded envelope may exceed the maximum command size by.
 const ENVELOPE_SLACK: usize = 4096;
@@ -492,18 +491,8 @@ async fn serve_peer(target: &Replica, body: Body) -> Result<Reply, Box<dyn std::
             let request = TransferLeaderRequest::new(from.into(), to, last.map(LogId::from));
             Reply::TransferLeader(target.raft.handle_transfer_leader(request).await?.is_ok())
         }
-        Body::SnapshotFrame { transfer, number, frame } => {
-            target.receive_frame(transfer, number, frame.into_vec()).await?;
-            Reply::SnapshotFrame
-        }
-        Body::SnapshotEnd { transfer, frames, digest, vote, last, membership } => {
-            let sent = Sent { frames, digest };
-            let meta = SnapshotMeta { last_log_id: last.map(LogId::from), last_membership: membership.try_into()? };
-            let vote = target.finish_transfer(transfer, sent, vote.into(), meta).await?;
-            vote.map_or(Reply::Installing, |vote| Reply::SnapshotEnd((&vote).into()))
-        }
         Body::Repair(request) => Reply::Repair(target.serve_repair(request).await),
-        _ => Reply::Refused("not a Raft message".to_owned()),
+        body => Box::pin(target.receive_snapshot(body)).await?,
     })
 }
 

@@ -1,8 +1,5 @@
 //! Periodic Raft maintenance: purges long logs, detects stopped replicas, publishes metrics and records each disk's
 //! fsynced position in its promise file.
-//!
-//! A lagging replica catches up under load: the leader keeps its log, up to a bound, until the Raft snapshot has
-//! arrived.
 
 use std::collections::HashMap;
 use std::sync::Weak;
@@ -14,6 +11,7 @@ use cairn_storage_base::{runtime, timer};
 use super::replica::Replica;
 use super::replicas::Inner;
 use super::space::SpaceLevel;
+use crate::retention::LogUsage;
 use crate::settings::Settings;
 
 /// The number of maintenance rounds between updates of the promise files, which record each disk's fsynced position.
@@ -45,7 +43,8 @@ pub(crate) async fn run(inner: Weak<Inner>) {
             } else {
                 // Keep logs shorter on a disk that is short of space.
                 let short = inner.rooms.of(replica.disk.disk()) != SpaceLevel::Ample;
-                purge_if_too_long(&replica, if short { &tight } else { &inner.settings }).await;
+                purge_if_too_long(&replica, if short { &tight } else { &inner.settings }, short).await;
+                replica.receiver.remove_abandoned();
                 replica.log.age_cache();
                 note_leader(&replica, &mut leaders);
             }
@@ -67,17 +66,20 @@ fn tight(settings: &Settings) -> Settings {
 /// Purges a log that exceeds its limits. Purged entries must be covered by a snapshot, so if the last snapshot is too
 /// old, this takes a new one and a later round purges. openraft defers the purge while those entries are being
 /// replicated.
-async fn purge_if_too_long(replica: &Replica, settings: &Settings) {
+async fn purge_if_too_long(replica: &Replica, settings: &Settings, is_disk_short: bool) {
+    let purged = replica.metrics(|metrics| metrics.purged.as_ref().map_or(0, |id| id.index()));
+    let unrepeatable = Some(replica.unrepeatable.load(Ordering::Acquire)).filter(|index| *index > purged);
+    let purge_index = replica.log.purge_index(settings).max(unrepeatable);
+    let usage =
+        LogUsage { bytes: replica.log.bytes(), base_limit: settings.log_held_bytes, purge_index, is_disk_short };
+    let matched = |receiver: ReplicaId| {
+        replica.metrics(|metrics| Some(metrics.replication.as_ref()?.get(&receiver)?.map_or(0, |id| id.index())))
+    };
+    let Some(index) = replica.log.holds().review(usage, &matched) else { return };
     if replica.disk.is_exhausted() {
         // A purge is a write too.
         return;
     }
-    let purged = replica.metrics(|metrics| metrics.purged.as_ref().map_or(0, |id| id.index()));
-    let unrepeatable = Some(replica.unrepeatable.load(Ordering::Acquire)).filter(|index| *index > purged);
-    let Some(index) = replica.log.purge_index(settings).max(unrepeatable) else { return };
-    // Beyond `log_held_bytes`, purge anyway; the snapshot's receiver then has to start over.
-    let held = replica.sending.may_be_cut_to().filter(|_| replica.log.bytes() <= settings.log_held_bytes);
-    let index = held.map_or(index, |held| index.min(held));
     let snapshot = replica.metrics(|metrics| metrics.snapshot.as_ref().map(|id| id.index()));
     let result = if snapshot.is_some_and(|snapshot| snapshot >= index) {
         replica.raft.trigger().purge_log(index).await

@@ -86,7 +86,7 @@ impl Peers {
             Some((node.id, details(caller, node).await))
         });
         let nodes = join_all(calls).await.into_iter().flatten().collect();
-        Ok(Self { map, nodes, transport: remote.map(Transport) })
+        Ok(Self { map, nodes, transport: remote.map(|remote| Transport(remote, None)) })
     }
 
     /// Returns the term and index of the last log entry of a voter on another node, if that voter responds.

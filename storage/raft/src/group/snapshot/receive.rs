@@ -1,0 +1,136 @@
+//! The receiving side of a snapshot transfer: spools the frames, and then installs them.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_storage_base::runtime;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+
+use crate::consensus::{LogId, Snapshot, SnapshotMeta, Vote};
+use crate::group::message::{Body, Reply};
+use crate::group::replica::Replica;
+use crate::retention::STALL_TIMEOUT;
+use crate::state_machine::SnapshotData;
+use crate::transfer::{Incoming, Sent};
+
+/// How long a snapshot's sender waits for the installation before it is told to poll again.
+pub(crate) const INSTALL_RESPONSE_TIMEOUT: Duration =
+    if cfg!(test) { Duration::from_millis(20) } else { Duration::from_secs(20) };
+
+/// The outcome of an installation, however long that takes.
+type Installation = Shared<BoxFuture<'static, Result<Vote, String>>>;
+
+/// A replica's incoming snapshot.
+#[derive(Default)]
+pub(crate) struct SnapshotReceiver {
+    /// The blocking call that writes a frame owns the lock, so a cancelled request loses nothing.
+    spool: Arc<tokio::sync::Mutex<Option<Incoming>>>,
+    /// The last transfer that has arrived completely.
+    installation: Mutex<Option<(u64, Installation)>>,
+}
+
+impl SnapshotReceiver {
+    /// Removes the spool of a transfer that its sender has abandoned.
+    pub(crate) fn remove_abandoned(&self) {
+        if let Ok(mut spool) = self.spool.try_lock()
+            && let Some(abandoned) = spool.take_if(|incoming| incoming.idle_for() > STALL_TIMEOUT)
+        {
+            drop(runtime::spawn_blocking(move || drop(abandoned)));
+        }
+    }
+
+    fn is_installing(&self) -> bool {
+        self.installation.lock().as_ref().is_some_and(|(_, done)| done.clone().now_or_never().is_none())
+    }
+}
+
+/// The place of a frame in its snapshot.
+#[derive(Clone, Copy)]
+enum Position {
+    Number(u64),
+    Offset(u64),
+}
+
+impl Replica {
+    /// Handles a message of a snapshot transfer. After an error, the sender has to start over.
+    pub(crate) async fn receive_snapshot(&self, body: Body) -> io::Result<Reply> {
+        match body {
+            Body::SnapshotFrame { transfer, number, frame } => {
+                self.receive_frame(transfer, Position::Number(number), frame.into_vec().into()).await
+            }
+            Body::SnapshotFrameAt { transfer, offset, frame } => {
+                self.receive_frame(transfer, Position::Offset(offset), frame).await
+            }
+            Body::SnapshotProgress { transfer } => {
+                let spool = self.receiver.spool.lock().await;
+                let progress = spool.as_ref().and_then(|incoming| incoming.progress(transfer));
+                progress.cloned().map(Reply::SnapshotProgress).ok_or_else(frames_missing)
+            }
+            Body::SnapshotEnd { transfer, frames, digest, vote, last, membership } => {
+                let meta = SnapshotMeta { last_log_id: last.map(LogId::from), last_membership: membership.try_into()? };
+                let done = self.install(transfer, Sent { frames, digest }, vote.into(), meta).await?;
+                match tokio::time::timeout(INSTALL_RESPONSE_TIMEOUT, done).await {
+                    Ok(vote) => Ok(Reply::SnapshotEnd((&vote.map_err(io::Error::other)?).into())),
+                    Err(_) => Ok(Reply::Installing),
+                }
+            }
+            _ => Ok(Reply::Refused("not a Raft message".to_owned())),
+        }
+    }
+
+    /// Spools one frame. The first frame of a new transfer discards any unfinished one.
+    async fn receive_frame(&self, transfer: u64, position: Position, frame: Bytes) -> io::Result<Reply> {
+        let mut spool = self.receiver.spool.clone().lock_owned().await;
+        if self.receiver.is_installing() {
+            return Err(io::Error::other("a snapshot is still being installed"));
+        }
+        let current = spool.as_ref().filter(|incoming| incoming.progress(transfer).is_some());
+        let offset = match (position, current) {
+            (Position::Number(0) | Position::Offset(0), _) => 0,
+            (Position::Offset(offset), Some(_)) => offset,
+            (Position::Number(number), Some(current)) if current.is_at(transfer, number) => current.first_missing(),
+            _ => return Err(frames_missing()),
+        };
+        let space = self.check_space_for_snapshot();
+        let path = self.disk.incoming().join(format!("{}-{}-{transfer:x}", self.group, self.id));
+        let write = move || -> io::Result<Reply> {
+            // Any error removes the spool, which may be what has filled the disk.
+            let current = spool.take().filter(|incoming| incoming.progress(transfer).is_some());
+            space?;
+            let mut incoming = current.map_or_else(|| Incoming::create(path, transfer), Ok)?;
+            incoming.write(offset, &frame)?;
+            *spool = Some(incoming);
+            Ok(Reply::SnapshotFrame)
+        };
+        runtime::spawn_blocking(write).await.map_err(io::Error::other)?
+    }
+
+    /// Starts installing the received snapshot, unless that has already begun.
+    async fn install(&self, transfer: u64, sent: Sent, vote: Vote, meta: SnapshotMeta) -> io::Result<Installation> {
+        let mut spool = self.receiver.spool.lock().await;
+        let mut installation = self.receiver.installation.lock();
+        if let Some((_, done)) = installation.as_ref().filter(|(current, _)| *current == transfer) {
+            return Ok(done.clone());
+        }
+        let incoming = spool.take_if(|incoming| incoming.is_at(transfer, sent.frames)).ok_or_else(frames_missing)?;
+        let raft = self.raft.clone();
+        let task = tokio::spawn(async move {
+            let received = runtime::spawn_blocking(move || incoming.finish(sent.digest)).await;
+            let received = received.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+            let snapshot: Snapshot<SnapshotData> = Snapshot { meta, snapshot: Box::new(received) };
+            let response = raft.install_full_snapshot(vote, snapshot).await;
+            response.map(|response| response.vote).map_err(|error| error.to_string())
+        });
+        let done = async move { task.await.unwrap_or_else(|error| Err(error.to_string())) }.boxed().shared();
+        *installation = Some((transfer, done.clone()));
+        Ok(done)
+    }
+}
+
+fn frames_missing() -> io::Error {
+    io::Error::other("snapshot frames are missing")
+}

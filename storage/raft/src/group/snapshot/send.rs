@@ -1,0 +1,264 @@
+//! The sending side of a snapshot transfer: a sliding window of frames, which resumes after a lost message.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_storage_api::meta::StoreError;
+use cairn_storage_base::memory::{self, Part};
+use cairn_storage_base::runtime;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use serde_bytes::ByteBuf;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+
+use crate::consensus::{SnapshotMeta, Vote};
+use crate::group::message::{Body, Reply};
+use crate::retention::HoldGuard;
+use crate::state_machine::SnapshotData;
+use crate::transfer::{Digest, MAX_WINDOW, Sent, spooled_len};
+
+/// The window shrinks when frames queue for longer than this. Pings and other groups' appends share their connection.
+const MAX_QUEUEING: Duration = Duration::from_millis(250);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The memory of a typical frame in flight, which is also held as an encoded message.
+const FRAME_MEMORY: usize = 512 << 10;
+/// The memory for the frames of all transfers of a process: two full windows.
+const TOTAL_MEMORY: usize = 64 << 20;
+
+/// Creates a process's budget of unacknowledged frames. Each transfer may have one frame beyond it.
+pub(crate) fn frame_budget() -> Arc<Semaphore> {
+    memory::semaphore(Part::Queues, memory::scaled(TOTAL_MEMORY, FRAME_MEMORY) / FRAME_MEMORY, FRAME_MEMORY)
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SendError {
+    /// A message or its reply was lost.
+    #[error("{0}")]
+    Interrupted(String),
+    /// The transfer cannot continue.
+    #[error("{0}")]
+    Aborted(String),
+    #[error(transparent)]
+    Read(StoreError),
+}
+
+/// The way to a snapshot's receiver.
+pub(crate) trait Peer: Sync {
+    fn call(&self, body: Body) -> BoxFuture<'_, Result<Reply, SendError>>;
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct Statistics {
+    pub(crate) frames: u64,
+    /// The size of the frames read so far, and so the offset of the next.
+    pub(crate) bytes: u64,
+    /// Includes the frames that were sent again.
+    pub(crate) sent_bytes: u64,
+    /// The length of the longest chain of frames, each sent after the previous one was acknowledged.
+    pub(crate) round_trips: u64,
+    pub(crate) resumptions: u64,
+}
+
+/// The limit on the bytes in flight. It doubles in each round trip while frames pass without queueing, and otherwise
+/// halves, so a slow link carries one frame at a time.
+struct Window {
+    limit: u64,
+    in_flight: u64,
+    fastest: Duration,
+}
+
+impl Window {
+    fn acknowledge(&mut self, bytes: u64, took: Duration) {
+        self.in_flight -= bytes;
+        self.fastest = self.fastest.min(took);
+        let has_queued = took > self.fastest + MAX_QUEUEING;
+        self.limit = if has_queued { self.limit.saturating_sub(bytes / 2) } else { MAX_WINDOW.min(self.limit + bytes) };
+    }
+}
+
+/// A frame that the receiver is not known to have.
+struct Pending<'a> {
+    number: u64,
+    frame: Bytes,
+    _memory: Option<SemaphorePermit<'a>>,
+}
+
+/// The outcome of reading from a snapshot.
+enum Next {
+    Frame(Bytes, Reading),
+    End([u8; 32]),
+}
+
+type Reading = BoxFuture<'static, Result<Next, SendError>>;
+
+fn read(mut frames: SnapshotData, mut digest: Digest) -> Reading {
+    let next = move || match frames.next_frame() {
+        Ok(Some(frame)) => {
+            digest.update(&frame);
+            Ok(Next::Frame(frame.into(), read(frames, digest)))
+        }
+        Ok(None) => Ok(Next::End(digest.finish())),
+        Err(error) => Err(SendError::Read(error)),
+    };
+    async move { runtime::spawn_blocking(next).await.unwrap_or_else(|error| Err(SendError::Aborted(error.to_string()))) }
+        .boxed()
+}
+
+/// One outgoing snapshot.
+pub(crate) struct Transfer<'a> {
+    id: u64,
+    peer: &'a dyn Peer,
+    /// Whether the cluster's level allows pipelining and resumption.
+    is_pipelined: bool,
+    budget: &'a Semaphore,
+    hold: HoldGuard,
+    window: Window,
+    /// By offset.
+    pending: BTreeMap<u64, Pending<'a>>,
+    /// Known once all frames have been read.
+    digest: Option<[u8; 32]>,
+    pub(crate) statistics: Statistics,
+}
+
+impl<'a> Transfer<'a> {
+    pub(crate) fn new(peer: &'a dyn Peer, is_pipelined: bool, budget: &'a Semaphore, hold: HoldGuard) -> Self {
+        let window = Window { limit: 0, in_flight: 0, fastest: Duration::MAX };
+        let (pending, statistics) = Default::default();
+        Self { id: rand::random(), peer, is_pipelined, budget, hold, window, pending, digest: None, statistics }
+    }
+
+    /// Whether the receiver has acknowledged the first frame, which is always sent alone.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.statistics.round_trips > 0
+    }
+
+    /// Sends the snapshot and waits until it is installed. Returns the receiver's vote.
+    pub(crate) async fn run(
+        &mut self,
+        frames: SnapshotData,
+        vote: Vote,
+        meta: &SnapshotMeta,
+    ) -> Result<Vote, SendError> {
+        let mut reading = read(frames, Digest::default());
+        let digest = loop {
+            match self.send_frames(&mut reading).await {
+                // Nothing is retained for a receiver that has never responded.
+                Err(SendError::Interrupted(_)) if self.is_pipelined && self.has_begun() => self.resume().await?,
+                result => break result?,
+            }
+        };
+        let end = Body::snapshot_end(self.id, Sent { frames: self.statistics.frames, digest }, &vote, meta);
+        loop {
+            match self.call_with_retries(&end).await? {
+                Reply::Installing => self.hold.note_progress(0),
+                Reply::SnapshotEnd(vote) => {
+                    self.hold.note_installed();
+                    return Ok(vote.into());
+                }
+                reply => return Err(refusal(reply)),
+            }
+        }
+    }
+
+    /// Sends the pending frames and then the unread ones, until the first failure. Returns the snapshot's digest.
+    async fn send_frames(&mut self, reading: &mut Reading) -> Result<[u8; 32], SendError> {
+        let (mut calls, mut first_unsent) = (FuturesUnordered::new(), 0);
+        (self.window.limit, self.window.in_flight) = (0, 0);
+        loop {
+            self.check_hold()?;
+            let may_send = calls.is_empty() || self.is_pipelined && self.window.in_flight < self.window.limit;
+            if may_send && let Some((&offset, pending)) = self.pending.range(first_unsent..).next() {
+                let (bytes, round, started) =
+                    (spooled_len(&pending.frame), self.statistics.round_trips + 1, Instant::now());
+                let call = self.peer.call(self.message(offset, pending));
+                calls.push(call.map(move |reply| (reply, offset, bytes, round, started.elapsed())));
+                first_unsent = offset + bytes;
+                self.window.in_flight += bytes;
+                self.statistics.sent_bytes += bytes;
+                metrics::counter!("cairn_raft_snapshot_sent_bytes_total").increment(bytes);
+                continue;
+            }
+            let memory = self.budget.try_acquire().ok();
+            let may_read = match (self.pending.keys().next(), self.digest) {
+                (None, Some(digest)) => return Ok(digest),
+                (None, None) => true,
+                (Some(oldest), None) => may_send && memory.is_some() && self.statistics.bytes - oldest < MAX_WINDOW,
+                (Some(_), Some(_)) => false,
+            };
+            tokio::select! {
+                biased;
+                Some((reply, offset, bytes, round, took)) = calls.next() => match reply? {
+                    Reply::SnapshotFrame => {
+                        self.pending.remove(&offset);
+                        self.window.acknowledge(bytes, took);
+                        self.hold.note_progress(bytes);
+                        self.statistics.round_trips = self.statistics.round_trips.max(round);
+                    }
+                    reply => return Err(refusal(reply)),
+                },
+                next = &mut *reading, if may_read => match next? {
+                    Next::Frame(frame, rest) => {
+                        let Statistics { frames: number, bytes: offset, .. } = self.statistics;
+                        (self.statistics.frames, self.statistics.bytes) = (number + 1, offset + spooled_len(&frame));
+                        self.pending.insert(offset, Pending { number, frame, _memory: memory });
+                        *reading = rest;
+                    }
+                    Next::End(digest) => self.digest = Some(digest),
+                },
+            }
+        }
+    }
+
+    fn message(&self, offset: u64, Pending { number, frame, .. }: &Pending<'_>) -> Body {
+        if self.is_pipelined {
+            Body::SnapshotFrameAt { transfer: self.id, offset, frame: frame.clone() }
+        } else {
+            Body::SnapshotFrame { transfer: self.id, number: *number, frame: ByteBuf::from(frame.to_vec()) }
+        }
+    }
+
+    /// Waits until the receiver responds again, and forgets the pending frames that it has.
+    async fn resume(&mut self) -> Result<(), SendError> {
+        tokio::time::sleep(RETRY_PAUSE).await;
+        let progress = match self.call_with_retries(&Body::SnapshotProgress { transfer: self.id }).await? {
+            Reply::SnapshotProgress(progress) => progress,
+            reply => return Err(refusal(reply)),
+        };
+        for (_, arrived) in self.pending.extract_if(.., |offset, _| progress.contains(*offset)) {
+            self.hold.note_progress(spooled_len(&arrived.frame));
+        }
+        self.statistics.resumptions += 1;
+        metrics::counter!("cairn_raft_snapshots_resumed_total").increment(1);
+        Ok(())
+    }
+
+    async fn call_with_retries(&self, body: &Body) -> Result<Reply, SendError> {
+        loop {
+            self.check_hold()?;
+            match self.peer.call(body.clone()).await {
+                Err(SendError::Interrupted(_)) => tokio::time::sleep(RETRY_PAUSE).await,
+                result => return result,
+            }
+        }
+    }
+
+    fn check_hold(&self) -> Result<(), SendError> {
+        let ended = || SendError::Aborted("the receiver has stalled, or the log has outgrown its limit".to_owned());
+        self.hold.is_active().then_some(()).ok_or_else(ended)
+    }
+}
+
+fn refusal(reply: Reply) -> SendError {
+    SendError::Aborted(match reply {
+        Reply::Refused(why) | Reply::Unavailable(why) => why,
+        _ => "unexpected reply type".to_owned(),
+    })
+}
+
+#[cfg(test)]
+#[path = "send_test.rs"]
+mod tests;
