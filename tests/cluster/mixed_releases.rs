@@ -95,6 +95,11 @@ async fn a_cluster_of_0_3_upgrades_one_node_at_a_time_and_can_go_back_until_fini
     Box::pin(upgrade_from(RELEASE_0_3)).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_raft_snapshots_pass_between_0_3_and_this_release() {
+    Box::pin(super::catch_up::between_releases(&old_binary(&RELEASE_0_3))).await;
+}
+
 async fn upgrade_from(release: Release) {
     let old = old_binary(&release);
     // If both releases have the same level, there is nothing to finish, and the way back stays open.

@@ -65,6 +65,11 @@ fn a_voter_that_missed_the_log_catches_up_from_a_snapshot() {
 }
 
 #[test]
+fn a_snapshot_continues_after_an_outage() {
+    simulate("1 --script snapshot-is-interrupted");
+}
+
+#[test]
 fn a_commit_that_was_paused_until_its_chunk_was_swept_is_rejected() {
     simulate("1 --script commit-after-sweep");
 }
@@ -91,6 +96,13 @@ mod early {
     #[test]
     fn in_full_ten_seeds_pass_under_constant_early_collection() {
         simulate("1 --seeds 10 --early");
+    }
+}
+
+mod snapshot {
+    #[test]
+    fn in_full_a_snapshot_is_abandoned_in_a_long_outage_and_its_spool_is_removed() {
+        super::simulate("1 --script snapshot-is-abandoned");
     }
 }
 

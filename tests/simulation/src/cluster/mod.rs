@@ -192,6 +192,7 @@ impl Cluster {
         };
         if plan.has_short_logs {
             (options.raft.log_entries, options.raft.log_bytes, options.raft.log_cache_bytes) = (32, 8 << 10, 4 << 10);
+            options.raft.log_held_bytes = 1 << 20;
         }
         options
     }

@@ -15,11 +15,11 @@ use super::{LOAD, lost_majority, must, objects};
 use crate::check::availability::{self, FAILOVER};
 use crate::check::pieces;
 use crate::check::status::{self, list};
-use crate::cluster::{Cluster, Member, identity};
+use crate::cluster::{Call, Cluster, Member, identity};
 use crate::machine::journal::{self, fail};
 use crate::machine::network::{Effect, disturb};
 use crate::machine::scheduler;
-use crate::plan::Fault;
+use crate::plan::{Fault, speed};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -32,6 +32,8 @@ pub enum Script {
     LeaderIsCutOff,
     SeedIsCutOff,
     VoterNeedsSnapshot,
+    SnapshotIsInterrupted,
+    SnapshotIsAbandoned,
     CommitAfterSweep,
     SlowTransfers,
     DuplicateUploads,
@@ -57,6 +59,8 @@ pub async fn run(cluster: &'static Cluster, script: Script) {
         Script::LeaderIsCutOff => leader_is_cut_off(cluster).await,
         Script::SeedIsCutOff => seed_is_cut_off(cluster).await,
         Script::VoterNeedsSnapshot => voter_needs_snapshot(cluster).await,
+        Script::SnapshotIsInterrupted => interrupt_snapshot(cluster, false).boxed().await,
+        Script::SnapshotIsAbandoned => interrupt_snapshot(cluster, true).boxed().await,
         Script::NewVoterHangs => new_voter_hangs(cluster).await,
         Script::CommitAfterSweep => on_full_disks(cluster, commit_after_sweep(cluster).boxed()).await,
         Script::SlowTransfers => on_full_disks(cluster, slow_transfers(cluster).boxed()).await,
@@ -154,6 +158,53 @@ async fn voter_needs_snapshot(cluster: &'static Cluster) {
     inject(cluster, Fault::PowerCut, by_role(cluster, 1).await.remove(1), 60 * SECOND).await;
     sleep(10 * SECOND).await;
     assert!(installed.load(Relaxed) > before, "the voter has installed no snapshot");
+}
+
+/// Writes `bytes` to the metadata, with pauses in which the log can be purged.
+async fn write_inline(cluster: &'static Cluster, bytes: u64) {
+    const INLINE_LEN: usize = 16_000;
+    for number in 1..=bytes / INLINE_LEN as u64 {
+        let put = Call { body: vec![7; INLINE_LEN].into(), ..Call::new("PUT", &format!("/objects/inline-{number}")) };
+        availability::send(cluster, cluster.gateways()[1], put).await;
+        if number.is_multiple_of(25) {
+            sleep(SECOND * 3 / 2).await;
+        }
+    }
+}
+
+/// A distant voter is cut off in the middle of a snapshot, while the log outgrows `log_held_bytes`. The transfer
+/// continues afterwards, unless the outage is so long that it `is_abandoned`.
+async fn interrupt_snapshot(cluster: &'static Cluster, is_abandoned: bool) {
+    const STATE_BYTES: u64 = 4_000_000;
+    let count = |name: &str| journal::counter(name).load(Relaxed);
+    let received = || count("cairn_raft_snapshot_received_bytes_total");
+    let installed = || count("cairn_raft_snapshots_installed_total");
+    let voter = by_role(cluster, 1).await.remove(1);
+    let (host, spools) = (voter.host, voter.disks[0].path.join("meta/incoming"));
+    let spools = || std::fs::read_dir(&spools).expect("a directory").count();
+    let involves = move |client, server| client == host || server == host;
+    cluster.stop(host).await;
+    write_inline(cluster, STATE_BYTES).await;
+    let before = (received(), installed());
+    cluster.restart(host);
+    let interrupt = async {
+        let deadline = scheduler::now() + 20 * SECOND;
+        while received() - before.0 < STATE_BYTES / 2 {
+            assert!(scheduler::now() < deadline, "the voter receives no snapshot");
+            sleep(SECOND / 200).await;
+        }
+        let slowed = count("cairn_raft_slowed_total");
+        let outage = disturb(Effect::Block, if is_abandoned { 310 * SECOND } else { 8 * SECOND }, involves);
+        tokio::join!(outage, write_inline(cluster, STATE_BYTES / 3));
+        assert!(is_abandoned || count("cairn_raft_slowed_total") == slowed, "writes were throttled");
+        assert_eq!(spools() == 0, is_abandoned, "the spool lasts as long as the transfer");
+        sleep(15 * SECOND).await;
+    };
+    tokio::join!(disturb(Effect::Slow(speed(15_000, 20_000)), 20 * SECOND, involves), interrupt);
+    assert!(installed() > before.1, "the voter has installed no snapshot");
+    let bytes = received() - before.0;
+    assert_eq!(bytes > STATE_BYTES * 3 / 2, is_abandoned, "the voter has received {bytes} bytes");
+    assert!(is_abandoned || count("cairn_raft_snapshots_resumed_total") > 0, "the transfer has not resumed");
 }
 
 /// Runs a script on nearly full disks, without other clients.
