@@ -40,6 +40,11 @@ impl MetaError {
         error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file or directory")
     }
 
+    /// Returns the error that ends a cancelled read. It never leaves this crate.
+    pub(crate) fn cancelled() -> Self {
+        std::io::Error::from(std::io::ErrorKind::Interrupted).into()
+    }
+
     /// Returns the error for a `what` at `key` that cannot be decoded.
     pub(crate) fn corrupt(what: &'static str, key: &[u8]) -> Self {
         Self::Corrupt { what, key: hex::encode(key) }

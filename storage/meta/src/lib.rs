@@ -1,6 +1,6 @@
 //! The deterministic state machine of the metadata groups and the root group: it turns commands into outcomes.
 //!
-//! Its only I/O is RocksDB: no clock, randomness or network. Commands carry the time and ids. It does not depend on
+//! Its only I/O is RocksDB. Commands carry the time and ids, and use no clock or randomness. It does not depend on
 //! chunk stores, HTTP or S3's error codes.
 
 mod apply;

@@ -3,8 +3,9 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use rocksdb::{DB, ReadOptions, WriteBatch};
+use rocksdb::{DB, ReadOptions, Snapshot, WriteBatch};
 
 use crate::error::MetaError;
 use crate::schema::{Cf, Key, KeyRange, PREFIX_LEN, Table};
@@ -66,6 +67,9 @@ impl Value {
 
 pub(crate) struct Overlay<'a> {
     db: &'a DB,
+    /// These two are set only for a prefetch, which runs concurrently with applies.
+    snapshot: Option<&'a Snapshot<'a>>,
+    cancelled: Option<&'a AtomicBool>,
     /// The buffered writes; `None` where the key was deleted.
     pending: BTreeMap<Key, Option<Value>>,
     /// Ranges to delete before all puts. Earlier pending writes in them are discarded; later ones are kept. Scans
@@ -77,7 +81,28 @@ pub(crate) struct Overlay<'a> {
 
 impl<'a> Overlay<'a> {
     pub(crate) fn new(db: &'a DB) -> Self {
-        Self { db, pending: BTreeMap::new(), dropped: Vec::new(), seen: RefCell::default() }
+        Self {
+            db,
+            snapshot: None,
+            cancelled: None,
+            pending: BTreeMap::new(),
+            dropped: Vec::new(),
+            seen: RefCell::default(),
+        }
+    }
+
+    /// Reads from `snapshot`, and fails once `cancelled` is set.
+    pub(crate) fn at(self, snapshot: &'a Snapshot<'a>, cancelled: Option<&'a AtomicBool>) -> Self {
+        Self { snapshot: Some(snapshot), cancelled, ..self }
+    }
+
+    fn options(&self) -> Result<ReadOptions, MetaError> {
+        check_cancelled(self.cancelled)?;
+        let mut options = ReadOptions::default();
+        if let Some(snapshot) = self.snapshot {
+            options.set_snapshot(snapshot);
+        }
+        Ok(options)
     }
 
     pub(crate) fn put<T: Stored>(&mut self, key: Key, value: &T) -> Result<(), MetaError> {
@@ -124,7 +149,7 @@ impl<'a> Overlay<'a> {
         match self.pending.get(key) {
             Some(pending) => pending.as_ref().map(Value::encoded).transpose(),
             None if self.is_dropped(key) => Ok(None),
-            None => Ok(self.db.get_cf(&handle(self.db, key.cf)?, &key.bytes)?),
+            None => Ok(self.db.get_cf_opt(&handle(self.db, key.cf)?, &key.bytes, &self.options()?)?),
         }
     }
 
@@ -136,7 +161,7 @@ impl<'a> Overlay<'a> {
         match self.pending.get(key) {
             Some(pending) => Ok(pending.is_some()),
             None if self.is_dropped(key) => Ok(false),
-            None => Ok(self.db.get_pinned_cf(&handle(self.db, key.cf)?, &key.bytes)?.is_some()),
+            None => Ok(self.db.get_pinned_cf_opt(&handle(self.db, key.cf)?, &key.bytes, &self.options()?)?.is_some()),
         }
     }
 
@@ -145,7 +170,7 @@ impl<'a> Overlay<'a> {
         if range.from >= range.to || limit == 0 {
             return Ok(Vec::new());
         }
-        let mut options = ReadOptions::default();
+        let mut options = self.options()?;
         options.set_iterate_upper_bound(range.to.clone());
         let mut stored = self.db.raw_iterator_cf_opt(&handle(self.db, range.cf)?, options);
         stored.seek(&range.from);
@@ -154,6 +179,7 @@ impl<'a> Overlay<'a> {
 
         let mut out = Vec::new();
         while out.len() < limit {
+            check_cancelled(self.cancelled)?;
             let is_consumed = match (stored.item(), pending.peek()) {
                 (Some((key, value)), next) if next.is_none_or(|(over, _)| key < over.bytes.as_slice()) => {
                     out.push((key.to_vec(), value.to_vec()));
@@ -187,7 +213,7 @@ impl<'a> Overlay<'a> {
         if range.from >= range.to {
             return Ok(());
         }
-        let mut options = ReadOptions::default();
+        let mut options = self.options()?;
         options.set_iterate_range(range.from.clone()..range.to.clone());
         let mut stored = self.db.raw_iterator_cf_opt(&handle(self.db, range.cf)?, options);
         stored.seek_to_last();
@@ -256,6 +282,10 @@ impl Read for Overlay<'_> {
         self.seen.borrow_mut().insert(key.clone(), value.clone());
         Ok(value)
     }
+}
+
+pub(crate) fn check_cancelled(cancelled: Option<&AtomicBool>) -> Result<(), MetaError> {
+    if cancelled.is_some_and(|flag| flag.load(Ordering::Relaxed)) { Err(MetaError::cancelled()) } else { Ok(()) }
 }
 
 /// The handle of a column family.

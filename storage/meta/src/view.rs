@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use cairn_storage_api::meta::record::{BucketRecord, Versioning};
 use cairn_storage_base::runtime;
@@ -10,11 +11,51 @@ use parking_lot::RwLock;
 use rocksdb::{DB, DBRawIteratorWithThreadMode, ReadOptions, ReadTier, Snapshot};
 
 use crate::error::MetaError;
-use crate::overlay::{Read, handle};
+use crate::overlay::{Overlay, Read, check_cancelled, handle};
 use crate::schema::{Key, KeyRange, Keys};
 use crate::stored::{self, Stored, StoredBucket};
 
-pub(crate) type Iter<'a> = DBRawIteratorWithThreadMode<'a, DB>;
+/// A RocksDB iterator that fails at its next move once its view is cancelled.
+pub(crate) struct Iter<'a> {
+    /// `None` after that failure.
+    raw: Option<RawIter<'a>>,
+    cancelled: Option<&'a AtomicBool>,
+}
+
+type RawIter<'a> = DBRawIteratorWithThreadMode<'a, DB>;
+
+impl<'a> Iter<'a> {
+    fn step(&mut self, step: impl FnOnce(&mut RawIter<'a>)) {
+        match &mut self.raw {
+            Some(raw) if check_cancelled(self.cancelled).is_ok() => step(raw),
+            _ => self.raw = None,
+        }
+    }
+
+    pub(crate) fn next(&mut self) {
+        self.step(RawIter::next);
+    }
+
+    pub(crate) fn seek(&mut self, key: impl AsRef<[u8]>) {
+        self.step(|raw| raw.seek(key));
+    }
+
+    pub(crate) fn seek_for_prev(&mut self, key: impl AsRef<[u8]>) {
+        self.step(|raw| raw.seek_for_prev(key));
+    }
+
+    pub(crate) fn key(&self) -> Option<&[u8]> {
+        self.raw.as_ref()?.key()
+    }
+
+    pub(crate) fn item(&self) -> Option<(&[u8], &[u8])> {
+        self.raw.as_ref()?.item()
+    }
+
+    pub(crate) fn status(&self) -> Result<(), MetaError> {
+        Ok(self.raw.as_ref().ok_or_else(MetaError::cancelled)?.status()?)
+    }
+}
 
 /// A cache of buckets' settings epochs. Views share it only if no bucket changed between their creation, so an entry is
 /// valid for all of them.
@@ -28,13 +69,14 @@ pub(crate) struct View<'a> {
     snapshot: Snapshot<'a>,
     /// Whether a read that needs the disk fails instead; see [`MetaError::needs_disk`].
     in_memory: bool,
+    cancelled: Option<&'a AtomicBool>,
     epochs: Option<Epochs>,
     pub(crate) keys: Keys,
 }
 
 impl<'a> View<'a> {
     pub(crate) fn new(db: &'a DB, keys: Keys, epochs: Option<Epochs>) -> Self {
-        Self { db, snapshot: db.snapshot(), in_memory: false, epochs, keys }
+        Self { db, snapshot: db.snapshot(), in_memory: false, cancelled: None, epochs, keys }
     }
 
     pub(crate) fn in_memory(self) -> Self {
@@ -42,23 +84,34 @@ impl<'a> View<'a> {
         Self { in_memory: !runtime::is_simulated(), ..self }
     }
 
-    fn options(&self) -> ReadOptions {
+    /// Makes every read fail once `cancelled` is set.
+    pub(crate) fn until(self, cancelled: &'a AtomicBool) -> Self {
+        Self { cancelled: Some(cancelled), ..self }
+    }
+
+    /// Returns an overlay on this view, for writes that will be discarded.
+    pub(crate) fn overlay(&self) -> Overlay<'_> {
+        Overlay::new(self.db).at(&self.snapshot, self.cancelled)
+    }
+
+    fn options(&self) -> Result<ReadOptions, MetaError> {
+        check_cancelled(self.cancelled)?;
         let mut options = ReadOptions::default();
         if self.in_memory {
             options.set_read_tier(ReadTier::BlockCache);
         }
-        options
+        Ok(options)
     }
 
     /// Returns an iterator at the start of `range`. The caller may seek with it, but it never passes the range's end.
     ///
     /// Keep the range narrow: every seek steps over all tombstones up to the next live key or that end.
     pub(crate) fn iter(&self, range: &KeyRange) -> Result<Iter<'_>, MetaError> {
-        let mut options = self.options();
+        let mut options = self.options()?;
         options.set_iterate_upper_bound(range.to.clone());
         let mut iter = self.snapshot.raw_iterator_cf_opt(&handle(self.db, range.cf)?, options);
         iter.seek(&range.from);
-        Ok(iter)
+        Ok(Iter { raw: Some(iter), cancelled: self.cancelled })
     }
 
     /// Passes the first `limit` pairs of `range` to `each`. Returns whether there are more.
@@ -91,13 +144,14 @@ impl<'a> View<'a> {
         if range.from >= range.to {
             return Ok(());
         }
-        let mut options = self.options();
+        let mut options = self.options()?;
         options.set_iterate_range(range.from.clone()..range.to.clone());
         let mut iter = self.snapshot.raw_iterator_cf_opt(&handle(self.db, range.cf)?, options);
         iter.seek_to_last();
         while let Some((key, value)) = iter.item()
             && each(key, value)?
         {
+            check_cancelled(self.cancelled)?;
             iter.prev();
         }
         Ok(iter.status()?)
@@ -155,12 +209,12 @@ impl<'a> View<'a> {
 
 impl Read for View<'_> {
     fn get(&self, key: &Key) -> Result<Option<Vec<u8>>, MetaError> {
-        Ok(self.snapshot.get_cf_opt(&handle(self.db, key.cf)?, &key.bytes, self.options())?)
+        Ok(self.snapshot.get_cf_opt(&handle(self.db, key.cf)?, &key.bytes, self.options()?)?)
     }
 
     /// Decodes directly from RocksDB's pinned buffer, without a copy.
     fn load<T: Stored>(&self, key: &Key) -> Result<Option<T>, MetaError> {
-        let found = self.snapshot.get_pinned_cf_opt(&handle(self.db, key.cf)?, &key.bytes, self.options())?;
+        let found = self.snapshot.get_pinned_cf_opt(&handle(self.db, key.cf)?, &key.bytes, self.options()?)?;
         found.map(|bytes| stored::decode(&bytes, &key.bytes)).transpose()
     }
 }

@@ -16,6 +16,7 @@ use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::consensus::{Consensus, Proposal, codec};
+use crate::entry_limit::EntryLimit;
 use crate::lease::{Leases, WriteGuard};
 use crate::log_store::Log;
 use crate::replica_tasks::ReplicaTasks;
@@ -27,7 +28,7 @@ use crate::state_machine::Raft;
 pub(crate) enum RequestFailure {
     /// The replica is not the leader. Names the leader if it is known.
     NotLeader(Option<(ReplicaId, DiskId)>),
-    /// A queue is full: nothing was done.
+    /// A queue is full, or a prefetch is unfinished: nothing was done.
     Busy,
     /// The disks are full: nothing was done.
     Full,
@@ -93,7 +94,14 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    pub(crate) fn start(group: GroupId, raft: Raft, log: Log, settings: &Settings, owner: &ReplicaTasks) -> Self {
+    pub(crate) fn start(
+        group: GroupId,
+        raft: Raft,
+        log: Log,
+        entry_limit: Arc<EntryLimit>,
+        settings: &Settings,
+        owner: &ReplicaTasks,
+    ) -> Self {
         let (queue, receiver) = mpsc::channel(settings.queued_commands);
         let statistics = Arc::new(ProposerStatistics::default());
         let leases = log.leases().clone();
@@ -103,6 +111,7 @@ impl Proposer {
             log_bound: settings.log_held_bytes,
             queue: receiver,
             held: None,
+            entry_limit,
             max_commands: settings.entry_commands,
             max_bytes: settings.entry_bytes,
             max_in_flight: settings.entries_in_flight,
@@ -178,6 +187,7 @@ struct Task {
     queue: mpsc::Receiver<Pending>,
     /// The command that did not fit into the previous log entry, and starts the next one.
     held: Option<Pending>,
+    entry_limit: Arc<EntryLimit>,
     max_commands: usize,
     max_bytes: usize,
     max_in_flight: usize,
@@ -193,7 +203,7 @@ impl Task {
                 in_flight.next().await;
                 continue;
             }
-            let rest = rest(self.log.bytes(), self.log_bound);
+            let rest = rest(self.log.bytes(), self.log.holds().limit(self.log_bound));
             if !rest.is_zero() {
                 metrics::counter!("cairn_raft_slowed_total").increment(1);
                 let answers = async { while in_flight.next().await.is_some() {} };
@@ -223,7 +233,7 @@ impl Task {
     fn gather(&mut self, first: Pending) -> Vec<Pending> {
         let mut bytes = first.encoded.len();
         let mut entry = vec![first];
-        while entry.len() < self.max_commands
+        while entry.len() < self.max_commands.min(self.entry_limit.commands())
             && let Ok(next) = self.queue.try_recv()
         {
             if next.waiter.is_closed() {

@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use crate::apply_gate::ApplyGate;
 use crate::consensus::{Applied, Consensus, LogId, Payload, Proposal, Snapshot, SnapshotMeta, StoredMembership, codec};
 use crate::disk_db::DiskDb;
+use crate::entry_limit::EntryLimit;
 use crate::store::{SnapshotFrames, StateMachineStore};
 
 /// The openraft instance of one replica.
@@ -44,6 +45,7 @@ pub struct StateMachine {
     installed: Arc<AtomicU64>,
     broken: Broken,
     gate: Arc<ApplyGate>,
+    entry_limit: Arc<EntryLimit>,
     /// The index of the last entry whose commands may have been rejected because of damage on this disk; 0 if none. A
     /// new replica would accept those commands, so it must not replay the log up to this index.
     unrepeatable: Arc<AtomicU64>,
@@ -62,11 +64,11 @@ impl StateMachine {
             None => Default::default(),
         };
         let next = watch::Sender::new(applied.map_or(0, |id| id.index() + 1));
-        let (installed, broken, gate) = Default::default();
+        let (installed, broken, gate, entry_limit) = Default::default();
         // Before the restart, commands may have been rejected for damage without their entries being purged.
         let may_have_skipped = applied.filter(|_| disk.is_damaged() && is_only_member(&membership, &disk));
         let unrepeatable = Arc::new(AtomicU64::new(may_have_skipped.map_or(0, |id| id.index())));
-        Ok(Self { disk, store, applied, membership, next, installed, broken, gate, unrepeatable })
+        Ok(Self { disk, store, applied, membership, next, installed, broken, gate, entry_limit, unrepeatable })
     }
 
     /// Subscribes to the index after the last applied entry.
@@ -85,6 +87,10 @@ impl StateMachine {
 
     pub(crate) fn gate(&self) -> Arc<ApplyGate> {
         self.gate.clone()
+    }
+
+    pub(crate) fn entry_limit(&self) -> Arc<EntryLimit> {
+        self.entry_limit.clone()
     }
 
     pub(crate) fn unrepeatable(&self) -> Arc<AtomicU64> {
@@ -113,7 +119,7 @@ impl StateMachine {
     async fn apply_run(&mut self, run: &mut Run) -> io::Result<()> {
         let Some(applied) = run.last else { return Ok(()) };
         let is_alone = run.membership.is_none() && is_only_member(&self.membership, &self.disk);
-        let (disk, unrepeatable) = (self.disk.clone(), self.unrepeatable.clone());
+        let (disk, unrepeatable, limit) = (self.disk.clone(), self.unrepeatable.clone(), self.entry_limit());
         if let Some(membership) = run.membership.take() {
             self.membership = membership;
         }
@@ -122,7 +128,8 @@ impl StateMachine {
         let results = self
             .blocking(move |store| {
                 let entries: Vec<_> = entries.iter().map(|(index, proposal)| (*index, &**proposal.batch())).collect();
-                match disk.count_tombstones(|| store.apply(&entries, &marker)) {
+                let commands = entries.iter().map(|(_, batch)| batch.envelopes.len()).sum();
+                match limit.measure(commands, || disk.count_tombstones(|| store.apply(&entries, &marker))) {
                     // Reject the command instead: no other replica can take over, and a restart would hit it again.
                     Err(StoreError::Disk(why)) if is_alone && disk.note_read_error(&why) => {
                         tracing::error!(disk = %disk.disk(), %why, "rejecting commands that need damaged metadata");

@@ -2,8 +2,9 @@
 //! use a toy store.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use cairn_storage_api::meta::{Answer, Batch, Query, StoreError};
+use cairn_storage_api::meta::{Answer, Batch, Command, Query, StoreError};
 use cairn_storage_base::types::GroupId;
 use rocksdb::DB;
 
@@ -44,6 +45,20 @@ pub trait StateMachineStore: Send + Sync + 'static {
 
     /// Serves a query from the current state. Blocks for as long as the disk takes.
     fn query(&self, query: &Query) -> Result<Answer, StoreError>;
+
+    /// Like [`StateMachineStore::query`], but may stop and return `None` once `cancelled` is set.
+    fn query_until(&self, query: &Query, _cancelled: &AtomicBool) -> Result<Option<Answer>, StoreError> {
+        self.query(query).map(Some)
+    }
+
+    /// Whether a leader should call [`StateMachineStore::prefetch`] before it proposes the command.
+    fn needs_prefetch(&self, _command: &Command) -> bool {
+        false
+    }
+
+    /// Caches the rows that applying `batch` would read, and changes nothing. Blocks for as long as the disk takes, or
+    /// until `cancelled` is set.
+    fn prefetch(&self, _batch: &Batch, _cancelled: &AtomicBool) {}
 
     /// Serves a query from memory, or returns `None` if it needs the disk or may take long. Does not block.
     fn query_in_memory(&self, query: &Query) -> Result<Option<Answer>, StoreError>;

@@ -1,6 +1,7 @@
 //! Connects the state machine of `cairn-storage-meta` to `cairn-storage-raft`; neither crate knows the other.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use cairn_storage_api::meta::{Answer, Batch, Command, Query, StoreError};
@@ -65,7 +66,19 @@ impl StateMachineStore for Store {
     }
 
     fn query(&self, query: &Query) -> Result<Answer, StoreError> {
-        let answer = self.0.query(query);
+        Ok(self.0.query(query)?)
+    }
+
+    fn needs_prefetch(&self, command: &Command) -> bool {
+        command.needs_prefetch()
+    }
+
+    fn prefetch(&self, batch: &Batch, cancelled: &AtomicBool) {
+        self.0.prefetch(batch, cancelled);
+    }
+
+    fn query_until(&self, query: &Query, cancelled: &AtomicBool) -> Result<Option<Answer>, StoreError> {
+        let answer = self.0.query_until(query, cancelled);
         if let (Err(error), Query::Object { bucket, key, .. }) = (&answer, query) {
             tracing::error!(object = self.0.object_url(*bucket, key), %error, "failed to read an object's metadata");
         }

@@ -5,6 +5,7 @@ pub mod backup;
 pub mod blocks;
 pub mod cache;
 mod clock;
+mod prefetch;
 mod ranges;
 pub mod undelete;
 pub mod upgrade;
@@ -14,6 +15,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_storage_base::disk_share::Congested;
 use cairn_storage_base::request_context::{Phase, Timer, note_failure};
 use cairn_storage_base::types::{
     BucketId, ChunkId, ClusterMap, DiskId, Epoch, GroupId, Level, Levels, NodeId, OperationId,
@@ -39,7 +41,7 @@ pub enum ServiceError {
     /// No leader was found in time, or it could not reach a majority.
     #[error("the metadata group has no reachable leader")]
     Unavailable,
-    /// A request queue on the way to the group is full.
+    /// A request queue on the way to the group is full, or the leader is still prefetching the command's rows.
     #[error("too many requests are in progress")]
     Busy,
     /// Most of the metadata group's disks are full. Deletions still work.
@@ -83,6 +85,12 @@ pub enum DiskError {
     /// The request is invalid: an unknown disk, a bad length, or a hash that does not match the bytes.
     #[error("refused: {0}")]
     Refused(String),
+}
+
+impl From<Congested> for DiskError {
+    fn from(Congested: Congested) -> Self {
+        Self::Busy
+    }
 }
 
 /// Sends commands and queries to the Raft groups that store metadata.
@@ -286,7 +294,11 @@ impl Client {
         let allowed = self.level().require(envelope.command.level(), "this command");
         allowed.map_err(|error| ServiceError::Refused(error.to_string()))?;
         let _timer = Timer::start(Phase::Commit);
-        self.meta.command(group, envelope).await.inspect_err(|error| note_group_failure(group, error))
+        let response = match envelope.command.needs_prefetch() {
+            true => prefetch::repeat(envelope, move |envelope| self.meta.command(group, envelope)),
+            false => self.meta.command(group, envelope),
+        };
+        response.await.inspect_err(|error| note_group_failure(group, error))
     }
 
     /// Runs a linearizable query on a group.

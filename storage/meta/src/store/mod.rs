@@ -1,10 +1,13 @@
 //! The state of one replica of one Raft group. It shares its disk's metadata database with the Raft log and other
 //! groups, and touches only its own group's keys.
 
+#[cfg(test)]
+mod cold_test;
 mod salvage;
 
 use std::borrow::Borrow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use cairn_storage_api::meta::backup::BackupStatus;
 use cairn_storage_api::meta::command::{Batch, Outcome, Rejection};
@@ -21,6 +24,9 @@ use crate::schema::{self, Cf, FIRST_GENERATION, KeyRange, Keys, SCHEMA};
 use crate::stored::backup::{Destinations, Holds, Loading, Origin, VersionBase};
 use crate::stored::{self, GroupState, Marker, Pointer, Stored};
 use crate::view::{Epochs, View};
+
+/// The log index of a prefetch. Like that of a new entry, it follows those of all stored versions.
+const PREFETCH_INDEX: u64 = 1 << 56;
 
 /// The state of one Raft group on one disk. Any number of queries can run concurrently with one apply.
 ///
@@ -142,12 +148,34 @@ impl GroupStore {
         Ok(results)
     }
 
+    /// Loads the rows that `batch` needs into the caches, by applying it to a view and discarding the result. Does not
+    /// delay applies. Blocks on the database, until `cancelled` is set or a read fails.
+    pub fn prefetch(&self, batch: &Batch, cancelled: &AtomicBool) {
+        let view = self.view().until(cancelled);
+        // A partly loaded backup is inconsistent, and rejects commands anyway.
+        if let Ok(None | Some(Loading { is_finished: true, .. })) = view.load(&view.keys.loading())
+            && let Ok(Some(state)) = view.load(&view.keys.state())
+        {
+            let _ = Applier::new(view.overlay(), view.keys, self.group, state).entry(PREFETCH_INDEX, batch);
+        }
+    }
+
     /// Evaluates a query against the applied state. Blocks on the database.
     pub fn query(&self, query: &Query) -> Result<Answer, MetaError> {
+        self.evaluate(&self.view(), query)
+    }
+
+    /// Like [`GroupStore::query`], but stops before the next row and returns `None` once `cancelled` is set.
+    pub fn query_until(&self, query: &Query, cancelled: &AtomicBool) -> Result<Option<Answer>, MetaError> {
+        let result = self.evaluate(&self.view().until(cancelled), query);
+        if cancelled.load(Ordering::Relaxed) { Ok(None) } else { result.map(Some) }
+    }
+
+    fn evaluate(&self, view: &View<'_>, query: &Query) -> Result<Answer, MetaError> {
         match query {
-            Query::Backup => backup_status(&self.view()),
-            Query::BackupDestinations => backup_destinations(&self.view()),
-            query => queries::evaluate(&self.view(), self.group, query),
+            Query::Backup => backup_status(view),
+            Query::BackupDestinations => backup_destinations(view),
+            query => queries::evaluate(view, self.group, query),
         }
     }
 

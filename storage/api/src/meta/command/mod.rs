@@ -2,6 +2,7 @@
 
 mod annotation;
 mod body;
+mod cost;
 mod level;
 mod rejection;
 mod root;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::annotation::{NewContent, PutAnnotated, SetAnnotation};
 pub use self::body::NewBody;
+pub use self::cost::{MAX_PROPOSED_DELETES, PREFETCH_WAIT};
 pub use self::rejection::Rejection;
 pub use self::root::{AuthorizedEntity, Holder, NewEntity, ResealedSecret, RootCommand};
 pub use self::sharing::{CopyChunks, SharedChunks, StorePart};

@@ -1,0 +1,94 @@
+//! Counts the blocks that commands and queries read when nothing is cached.
+
+use cairn_storage_api::meta::Command;
+use rocksdb::perf::{PerfContext, PerfMetric};
+
+use super::*;
+use crate::testing::{BUCKET, Rig, complete, create_bucket, delete, dump, memory_db};
+
+const ROWS: u16 = 300;
+
+fn key(number: u16) -> String {
+    format!("{number:0500}")
+}
+
+fn filled() -> Rig {
+    let mut rig = Rig::over(GroupStore::open(memory_db(), GroupId(1)).unwrap());
+    rig.run(create_bucket(BUCKET)).unwrap();
+    for number in 0..ROWS {
+        rig.put_chunks(&key(number), &[1; 8]);
+    }
+    rig
+}
+
+/// Moves the rows into new table files, whose data blocks are not cached.
+fn flush(rig: &Rig) {
+    for cf in Cf::ALL {
+        let family = handle(&rig.store.db, cf).unwrap();
+        // A compaction would replace the blocks that a prefetch has cached.
+        rig.store.db.set_options_cf(&family, &[("disable_auto_compactions", "true")]).unwrap();
+        rig.store.db.flush_cf(&family).unwrap();
+    }
+}
+
+fn block_reads(work: impl FnOnce()) -> u64 {
+    let mut counters = PerfContext::default();
+    counters.reset();
+    work();
+    counters.metric(PerfMetric::BlockReadCount)
+}
+
+fn delete_all(_: &mut Rig) -> Command {
+    let keys: Vec<_> = (0..ROWS).map(key).collect();
+    delete(&keys.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+fn collect(rig: &mut Rig) -> Command {
+    let command = delete_all(rig);
+    rig.run(command).unwrap();
+    Command::CollectGarbage { limit: 10_000, grace_ms: 0 }
+}
+
+fn complete_with_one_part(rig: &mut Rig) -> Command {
+    let upload = rig.create_upload("parts");
+    let parts: Vec<_> = (1..=ROWS).map(|number| rig.put_part("parts", upload, number, &[1; 8])).collect();
+    complete("parts", upload, vec![parts[0]], rig.id(), 8)
+}
+
+fn abort(rig: &mut Rig) -> Command {
+    let Command::CompleteUpload { bucket, key, upload, .. } = complete_with_one_part(rig) else { unreachable!() };
+    Command::AbortUpload { bucket, key, upload }
+}
+
+#[test]
+fn a_prefetch_changes_nothing_and_leaves_apply_no_block_to_read() {
+    for prepare in [delete_all, collect, complete_with_one_part, abort] {
+        let mut rig = filled();
+        let command = prepare(&mut rig);
+        assert!(command.needs_prefetch());
+        let batch = Batch { stamped_ms: rig.now, envelopes: vec![rig.envelope(command)] };
+        let before = dump(&rig.store);
+        rig.store.prefetch(&batch, &AtomicBool::new(false));
+        assert!(dump(&rig.store) == before);
+        flush(&rig);
+        assert_eq!(block_reads(|| rig.store.prefetch(&batch, &AtomicBool::new(true))), 0);
+        assert!(block_reads(|| rig.store.prefetch(&batch, &AtomicBool::new(false))) > 5);
+        assert_eq!(block_reads(|| assert!(rig.apply(batch.envelopes)[0].is_ok())), 0);
+    }
+}
+
+#[test]
+fn a_cancelled_query_reads_no_further_row_and_returns_no_partial_result() {
+    let (rig, cancelled) = (filled(), AtomicBool::new(false));
+    flush(&rig);
+    let (view, mut rows) = (rig.store.view().until(&cancelled), 0);
+    let scan = view.scan(&view.keys.all(Cf::Current), usize::MAX, |_, _| {
+        rows += 1;
+        cancelled.store(rows >= 3, Ordering::Relaxed);
+        Ok(())
+    });
+    assert!(scan.is_err() && rows == 3);
+    let query = Query::References { after: None, limit: 1000 };
+    assert_eq!(block_reads(|| assert_eq!(rig.store.query_until(&query, &cancelled).unwrap(), None)), 0);
+    assert!(block_reads(|| drop(rig.ask(query))) > 0);
+}

@@ -1,0 +1,155 @@
+//! Runs a replica's queries and prefetches on blocking threads, and stops them when nobody waits for them.
+//!
+//! A prefetch reads one row at a time. More would not speed up a hard disk much, and every other read and fsync would
+//! queue behind them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cairn_storage_api::meta::command::PREFETCH_WAIT;
+use cairn_storage_api::meta::{Answer, Batch, Envelope, Query, StoreError};
+use cairn_storage_base::runtime;
+use cairn_storage_base::types::{OperationId, now_ms};
+use futures::FutureExt;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::disk_db::DiskDb;
+use crate::proposer::RequestFailure;
+use crate::store::StateMachineStore;
+
+/// A prefetch that takes longer becomes a [`Job`]. Commands on cached rows therefore never queue behind slow ones.
+const QUICK_PREFETCH: Duration = Duration::from_millis(100);
+/// A job is cancelled this long after the last request for it arrived.
+const JOB_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The most jobs that exist, and that run. Each holds a copy of its command.
+const MAX_JOBS: usize = 64;
+const MAX_RUNNING_JOBS: usize = 2;
+/// The most concurrent queries for chunk references. Every disk sends them, and they must leave readers for clients.
+const MAX_REFERENCE_QUERIES: usize = 4;
+
+/// The result of a read; `None` if it was cancelled, or was a prefetch.
+type ReadResult = Result<Option<Answer>, StoreError>;
+type Read = Box<dyn FnOnce(&dyn StateMachineStore, &AtomicBool) -> ReadResult + Send>;
+
+pub(crate) struct Reader {
+    disk: Arc<DiskDb>,
+    store: Arc<dyn StateMachineStore>,
+    jobs: Mutex<BTreeMap<OperationId, Arc<Job>>>,
+    running_jobs: Semaphore,
+    reference_queries: Semaphore,
+}
+
+/// A slow prefetch, which all requests for its operation share.
+#[derive(Default)]
+struct Job {
+    requested: Notify,
+    ended: CancellationToken,
+}
+
+struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Reader {
+    pub(crate) fn new(disk: Arc<DiskDb>, store: Arc<dyn StateMachineStore>) -> Arc<Self> {
+        let (running_jobs, reference_queries) =
+            (Semaphore::new(MAX_RUNNING_JOBS), Semaphore::new(MAX_REFERENCE_QUERIES));
+        Arc::new(Self { disk, store, jobs: Mutex::default(), running_jobs, reference_queries })
+    }
+
+    /// Serves a query. Dropping the future stops it before its next row.
+    pub(crate) async fn query(&self, query: Query) -> ReadResult {
+        let _permit = match query {
+            Query::Collectable { .. }
+            | Query::Referenced { .. }
+            | Query::Needed { .. }
+            | Query::References { .. }
+            | Query::Referrers { .. } => self.reference_queries.acquire().await.ok(),
+            _ => None,
+        };
+        self.run(Box::new(move |store, cancelled| {
+            let result = store.query_until(&query, cancelled);
+            if matches!(result, Ok(None)) {
+                metrics::counter!("cairn_raft_cancelled_queries_total").increment(1);
+            }
+            result
+        }))
+        .await
+    }
+
+    /// Loads the rows of a command into the caches. `Busy` if that is unfinished after [`PREFETCH_WAIT`]; a repeated
+    /// call then waits for the same prefetch.
+    pub(crate) async fn prefetch(self: &Arc<Self>, envelope: &Envelope) -> Result<(), RequestFailure> {
+        let prefetch = async {
+            let known = self.jobs.lock().get(&envelope.operation).cloned();
+            if known.is_none() && timeout(QUICK_PREFETCH, self.dry_run(envelope.clone())).await.is_ok() {
+                return;
+            }
+            // Without a job, wait all the same, so that the sender repeats its request.
+            let Some(job) = known.or_else(|| self.start_job(envelope)) else { return std::future::pending().await };
+            job.requested.notify_one();
+            job.ended.cancelled().await;
+        };
+        timeout(PREFETCH_WAIT, prefetch).await.map_err(|_| RequestFailure::Busy)
+    }
+
+    fn start_job(self: &Arc<Self>, envelope: &Envelope) -> Option<Arc<Job>> {
+        let (mut jobs, operation) = (self.jobs.lock(), envelope.operation);
+        if !jobs.contains_key(&operation) && jobs.len() < MAX_JOBS {
+            metrics::counter!("cairn_raft_slow_prefetches_total").increment(1);
+            let job = jobs.entry(operation).or_default().clone();
+            tokio::spawn(self.clone().run_job(job, envelope.clone()).boxed());
+        }
+        jobs.get(&operation).cloned()
+    }
+
+    async fn run_job(self: Arc<Self>, job: Arc<Job>, envelope: Envelope) {
+        let operation = envelope.operation;
+        let abandoned = async { while timeout(JOB_IDLE_TIMEOUT, job.requested.notified()).await.is_ok() {} };
+        let prefetch = async {
+            let _permit = self.running_jobs.acquire().await;
+            self.dry_run(envelope).await;
+        };
+        tokio::select! {
+            biased;
+            () = prefetch => job.ended.cancel(),
+            () = abandoned => {}
+        }
+        self.jobs.lock().remove(&operation);
+    }
+
+    async fn dry_run(&self, envelope: Envelope) {
+        let batch = Batch { stamped_ms: now_ms(), envelopes: vec![envelope] };
+        let read: Read = Box::new(move |store, cancelled| {
+            store.prefetch(&batch, cancelled);
+            Ok(None)
+        });
+        // The apply meets the same failure, and handles it.
+        let _ = self.run(read).await;
+    }
+
+    /// Each disk has a limited share of the blocking pool, so that a hung disk cannot starve the others.
+    async fn run(&self, read: Read) -> ReadResult {
+        let Ok(permit) = self.disk.readers().clone().acquire_owned().await else { return Ok(None) };
+        let guard = CancelOnDrop(Arc::default());
+        let (disk, store, cancelled) = (self.disk.clone(), self.store.clone(), guard.0.clone());
+        let task = runtime::spawn_blocking(move || {
+            let _permit = permit;
+            disk.count_tombstones(|| read(&*store, &cancelled))
+        });
+        task.await.unwrap_or_else(|error| Err(StoreError::State(error.to_string())))
+    }
+}
+
+#[cfg(test)]
+#[path = "reader_test.rs"]
+mod tests;

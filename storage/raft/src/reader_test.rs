@@ -1,0 +1,114 @@
+use std::sync::atomic::AtomicUsize;
+
+use futures::future::join_all;
+
+use super::*;
+use crate::testing::{disk, envelope, open};
+use crate::{Applied, SnapshotFrames};
+
+/// A store whose reads last until they are cancelled or released.
+#[derive(Default)]
+struct Slow {
+    started: AtomicUsize,
+    running: AtomicUsize,
+    released: AtomicBool,
+}
+
+impl Slow {
+    fn read(&self, cancelled: &AtomicBool) {
+        self.running.fetch_add(1, Ordering::SeqCst);
+        self.started.fetch_add(1, Ordering::SeqCst);
+        while !cancelled.load(Ordering::SeqCst) && !self.released.load(Ordering::SeqCst) {
+            std::thread::park_timeout(Duration::from_millis(1));
+        }
+        self.running.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    async fn until(&self, started: usize, running: usize) {
+        let counts = || (self.started.load(Ordering::SeqCst), self.running.load(Ordering::SeqCst));
+        let reached = async {
+            while counts() != (started, running) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        assert!(timeout(Duration::from_secs(20), reached).await.is_ok(), "started and running: {:?}", counts());
+    }
+}
+
+impl StateMachineStore for Slow {
+    fn query_until(&self, _: &Query, cancelled: &AtomicBool) -> ReadResult {
+        self.read(cancelled);
+        Ok(None)
+    }
+
+    fn prefetch(&self, _: &Batch, cancelled: &AtomicBool) {
+        self.read(cancelled);
+    }
+
+    fn applied(&self) -> Result<Option<Vec<u8>>, StoreError> {
+        unreachable!()
+    }
+
+    fn apply(&self, _: &[(u64, &Batch)], _: &[u8]) -> Result<Vec<Applied>, StoreError> {
+        unreachable!()
+    }
+
+    fn query(&self, _: &Query) -> Result<Answer, StoreError> {
+        unreachable!()
+    }
+
+    fn query_in_memory(&self, _: &Query) -> ReadResult {
+        unreachable!()
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
+        unreachable!()
+    }
+
+    fn install(&self, _: &mut dyn SnapshotFrames, _: &[u8]) -> Result<(), StoreError> {
+        unreachable!()
+    }
+
+    fn wipe(&self) -> Result<(), StoreError> {
+        unreachable!()
+    }
+}
+
+async fn start() -> (tempfile::TempDir, Arc<Slow>, Arc<Reader>) {
+    let (dir, store) = (tempfile::tempdir().unwrap(), Arc::new(Slow::default()));
+    let reader = Reader::new(open(disk(1), &dir.path().join("db")).await, store.clone());
+    (dir, store, reader)
+}
+
+#[tokio::test]
+async fn reference_queries_leave_readers_for_others_and_all_stop_with_their_callers() {
+    let (_dir, store, reader) = start().await;
+    let queries = (0..60).map(|_| Query::Referenced { hashes: Vec::new() }).chain([Query::Statistics]);
+    let admitted = MAX_REFERENCE_QUERIES + 1;
+    tokio::select! {
+        _ = join_all(queries.map(|query| reader.query(query))) => unreachable!(),
+        () = store.until(admitted, admitted) => {}
+    }
+    store.until(admitted, 0).await;
+}
+
+#[tokio::test]
+async fn the_retries_of_a_command_share_one_prefetch() {
+    let ((_dir, store, reader), envelope) = (start().await, envelope(1, 0));
+    assert!(matches!(reader.prefetch(&envelope).await, Err(RequestFailure::Busy)));
+    // The quick attempt has ended, and the job runs.
+    store.until(2, 1).await;
+    let mut retries = Box::pin(join_all((0..5).map(|_| reader.prefetch(&envelope))));
+    assert!((&mut retries).now_or_never().is_none());
+    store.released.store(true, Ordering::SeqCst);
+    assert!(retries.await.iter().all(Result::is_ok));
+    store.until(2, 0).await;
+}
+
+#[tokio::test]
+async fn a_prefetch_stops_when_its_command_is_not_repeated() {
+    let (_dir, store, reader) = start().await;
+    assert!(reader.prefetch(&envelope(1, 0)).await.is_err());
+    store.until(2, 0).await;
+    assert!(reader.jobs.lock().is_empty());
+}
