@@ -7,15 +7,11 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::lock::wants_bypass;
 use cairn_gateway_protocol::operation::{MAX_KEY_LEN, Version, version_name};
 use cairn_gateway_protocol::xml::{DeleteRequest, Document, Encoding, ObjectToDelete, can_carry, trim};
-use cairn_storage_api::meta::command::{DeleteTarget, Deletion, WriteCondition};
+use cairn_storage_api::meta::command::{DeleteTarget, Deletion, MAX_PROPOSED_DELETES, WriteCondition};
 use cairn_storage_api::meta::record::VersionSelector;
 
 use super::conditions::etag_or_unmatchable;
 use super::delete_object::{BYPASS, check_outcome, modified_ms, send};
-
-/// Maximum total bytes of object keys per Raft command. Commands have a size limit, so a larger request is split.
-/// Splitting is safe because DeleteObjects is not atomic in S3 either.
-const MAX_BATCH_LEN: usize = 256 << 10;
 
 /// Number of keys authorized before yielding to other tasks, since evaluating a large policy can be slow.
 const KEYS_PER_YIELD: usize = 32;
@@ -71,13 +67,15 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         }
         match checked {
             Ok(target) => {
-                if batch.len + target.0.key.len() > MAX_BATCH_LEN {
-                    let full = std::mem::replace(&mut batch, Batch { bypass, ..Batch::default() });
-                    full.send(&access, key_results).await?;
-                }
                 batch.push(key_results.len(), target);
                 // Placeholder until the batch's command returns.
                 key_results.push(Err(Code::InternalError.into()));
+                // Splitting is safe because DeleteObjects is not atomic in S3 either. Sending forgets the authorized
+                // actions, so it must precede the next key's authorization.
+                if batch.targets.len() == MAX_PROPOSED_DELETES {
+                    let full = std::mem::replace(&mut batch, Batch { bypass, ..Batch::default() });
+                    full.send(&access, key_results).await?;
+                }
             }
             Err(error) => key_results.push(Err(error)),
         }
@@ -119,14 +117,11 @@ fn target(
 struct Batch {
     places: Vec<usize>,
     targets: Vec<(DeleteTarget, VersionSelector)>,
-    /// Total length of the keys, in bytes.
-    len: usize,
     bypass: bool,
 }
 
 impl Batch {
     fn push(&mut self, place: usize, target: (DeleteTarget, VersionSelector)) {
-        self.len += target.0.key.len();
         self.places.push(place);
         self.targets.push(target);
     }
