@@ -72,7 +72,7 @@ impl Drop for CachingGateway {
 }
 
 /// Returns the value of an unlabelled counter, or 0 if the process does not report it.
-async fn metric(address: &str, name: &str) -> u64 {
+pub(super) async fn metric(address: &str, name: &str) -> u64 {
     let Ok(answer) = http().get(format!("http://{address}/metrics")).send().await else { return 0 };
     let text = answer.text().await.unwrap_or_default();
     text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok()).unwrap_or(0)
