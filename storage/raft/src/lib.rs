@@ -18,6 +18,7 @@
 mod apply_gate;
 mod consensus;
 mod disk_db;
+mod entry_limit;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
@@ -27,7 +28,9 @@ mod lease;
 mod log_cache;
 mod log_store;
 mod proposer;
+mod reader;
 mod replica_tasks;
+mod retention;
 mod settings;
 mod sole_voter;
 mod state_machine;

@@ -2,47 +2,34 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection, StoreError};
-use cairn_storage_base::runtime;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use futures::FutureExt;
-use futures::future::{BoxFuture, Shared};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::WaitError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::{RaftMetrics, ServerState};
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::export::Exports;
 use super::heartbeat::HeartbeatState;
 use super::read::ReadRounds;
+use super::snapshot::receive::SnapshotReceiver;
 use super::space::SpaceLevels;
 use crate::apply_gate::ApplyGate;
-use crate::consensus::{Consensus, LogId, Snapshot, SnapshotMeta, StoredMembership, Vote};
+use crate::consensus::{Consensus, LogId, StoredMembership};
 use crate::disk_db::DiskDb;
 use crate::log_store::Log;
 use crate::proposer::{Proposer, RequestFailure};
+use crate::reader::Reader;
 use crate::replica_tasks::ReplicaTasks;
-use crate::state_machine::{Broken, Raft, SnapshotData};
+use crate::state_machine::{Broken, Raft};
 use crate::store::StateMachineStore;
-use crate::transfer::{Incoming, OutgoingSnapshots, Sent};
-
-/// How long a snapshot's sender waits for the installation before it is told to poll again.
-pub(crate) const INSTALL_RESPONSE_TIMEOUT: Duration =
-    if cfg!(test) { Duration::from_millis(20) } else { Duration::from_secs(20) };
-
-/// A snapshot that has arrived and is being installed, however long that takes.
-pub(crate) struct Installing {
-    transfer: u64,
-    done: Shared<BoxFuture<'static, Result<Vote, String>>>,
-}
 
 /// How long to wait for a replica to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,6 +42,7 @@ pub(crate) struct Replica {
     pub(crate) log: Log,
     pub(crate) store: Arc<dyn StateMachineStore>,
     pub(crate) proposer: Proposer,
+    pub(crate) reader: Arc<Reader>,
     pub(crate) rounds: ReadRounds,
     /// The index after the last applied entry.
     pub(crate) next: watch::Receiver<u64>,
@@ -63,9 +51,7 @@ pub(crate) struct Replica {
     pub(crate) gate: Arc<ApplyGate>,
     /// The last entry whose commands may have been rejected because of damage on this disk; see `StateMachine`.
     pub(crate) unrepeatable: Arc<AtomicU64>,
-    pub(crate) incoming: Mutex<Option<Incoming>>,
-    pub(crate) installing: Mutex<Option<Installing>>,
-    pub(crate) sending: Arc<OutgoingSnapshots>,
+    pub(crate) receiver: SnapshotReceiver,
     pub(super) exports: Arc<Exports>,
     pub(crate) stopped: AtomicBool,
     pub(crate) tasks: ReplicaTasks,
@@ -163,6 +149,9 @@ impl Replica {
         encoded: Bytes,
     ) -> Result<Result<Outcome, Rejection>, RequestFailure> {
         self.check_space_for_command(&envelope.command)?;
+        if self.store.needs_prefetch(&envelope.command) {
+            Box::pin(self.reader.prefetch(&envelope)).await?;
+        }
         self.wake().await;
         match self.proposer.propose(envelope, encoded).await {
             // Report this as a refusal, because a process at cluster level 1 could not decode the rejection.
@@ -180,25 +169,13 @@ impl Replica {
         next.wait_for(|next| *next > index).await.map(drop).map_err(|_| RequestFailure::Unavailable)
     }
 
-    /// Serves a query from the current state: inline if the data is in memory, otherwise on the blocking pool. Each
-    /// disk has a limited share of that pool, so that a hung disk cannot starve the others.
+    /// Serves a query from the current state: inline if the data is in memory, otherwise on the blocking pool.
     pub(crate) async fn query(&self, query: Query) -> Result<Answer, RequestFailure> {
         let in_memory =
             self.disk.count_tombstones(|| catch_unwind(AssertUnwindSafe(|| self.store.query_in_memory(&query))));
         let answer = match in_memory {
             Ok(Ok(Some(answer))) => Ok(answer),
-            Ok(Ok(None)) => {
-                let (store, readers) = (self.store.clone(), self.disk.readers().clone());
-                let permit = readers.acquire_owned().await.map_err(|_| RequestFailure::Unavailable)?;
-                let disk = self.disk.clone();
-                let read = move || {
-                    let answer = disk.count_tombstones(|| store.query(&query));
-                    drop(permit);
-                    answer
-                };
-                let read = runtime::spawn_blocking(read).await;
-                read.unwrap_or_else(|error| Err(StoreError::State(error.to_string())))
-            }
+            Ok(Ok(None)) => Box::pin(self.reader.query(query)).await.transpose().ok_or(RequestFailure::Unavailable)?,
             Ok(Err(error)) => Err(error),
             Err(_) => Err(StoreError::State("the query panicked".to_owned())),
         };
@@ -227,78 +204,6 @@ impl Replica {
                 RequestFailure::Refused(why)
             }
         })
-    }
-
-    fn incoming_path(&self) -> PathBuf {
-        self.disk.incoming().join(format!("{}-{}", self.group, self.id))
-    }
-
-    /// Receives one snapshot frame. Frame 0 starts a new transfer and discards any unfinished one.
-    pub(crate) async fn receive_frame(&self, transfer: u64, number: u64, frame: Vec<u8>) -> io::Result<()> {
-        self.check_space_for_snapshot()?;
-        let current = self.incoming.lock().take();
-        let path = self.incoming_path();
-        let incoming = runtime::spawn_blocking(move || {
-            let mut incoming = match current {
-                Some(current) if current.is_at(transfer, number) => current,
-                other if number == 0 => {
-                    // Drop the old transfer first, because its file has the same name.
-                    drop(other);
-                    Incoming::create(path, transfer)?
-                }
-                _ => return Err(io::Error::other("a snapshot frame is missing")),
-            };
-            incoming.push(&frame)?;
-            Ok(incoming)
-        })
-        .await
-        .map_err(io::Error::other)??;
-        *self.incoming.lock() = Some(incoming);
-        Ok(())
-    }
-
-    /// Installs the received snapshot and returns this replica's vote. Returns `None` while the installation is still
-    /// running; the sender must then call again.
-    pub(crate) async fn finish_transfer(
-        &self,
-        transfer: u64,
-        sent: Sent,
-        vote: Vote,
-        meta: SnapshotMeta,
-    ) -> io::Result<Option<Vote>> {
-        let done = self.install(transfer, sent, vote, meta)?;
-        match tokio::time::timeout(INSTALL_RESPONSE_TIMEOUT, done).await {
-            Ok(vote) => vote.map(Some).map_err(io::Error::other),
-            Err(_) => Ok(None),
-        }
-    }
-
-    /// Starts installing the received snapshot, unless that has already begun. Returns a future for the outcome.
-    fn install(
-        &self,
-        transfer: u64,
-        sent: Sent,
-        vote: Vote,
-        meta: SnapshotMeta,
-    ) -> io::Result<Shared<BoxFuture<'static, Result<Vote, String>>>> {
-        let mut installing = self.installing.lock();
-        if let Some(current) = installing.as_ref().filter(|current| current.transfer == transfer) {
-            return Ok(current.done.clone());
-        }
-        let incoming = self.incoming.lock().take_if(|incoming| incoming.is_at(transfer, sent.frames));
-        let incoming = incoming.ok_or_else(|| io::Error::other("snapshot frames are missing"))?;
-        let raft = self.raft.clone();
-        let install = async move {
-            let received = runtime::spawn_blocking(move || incoming.finish(sent.digest)).await;
-            let received = received.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-            let snapshot: Snapshot<SnapshotData> = Snapshot { meta, snapshot: Box::new(received) };
-            let response = raft.install_full_snapshot(vote, snapshot).await;
-            response.map(|response| response.vote).map_err(|error| error.to_string())
-        };
-        let task = tokio::spawn(install);
-        let done = async move { task.await.unwrap_or_else(|error| Err(error.to_string())) }.boxed().shared();
-        *installing = Some(Installing { transfer, done: done.clone() });
-        Ok(done)
     }
 
     /// If this replica leads, transfers leadership to the most up-to-date voter that `may` accepts, which avoids an

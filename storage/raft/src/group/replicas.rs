@@ -19,6 +19,7 @@ use super::heartbeat::{self, HeartbeatState};
 use super::network::{Connections, RemoteTransport};
 use super::read::ReadRounds;
 use super::replica::{Ended, Replica, ReplicaStatus};
+use super::snapshot::receive::SnapshotReceiver;
 use super::space::{SpaceLevel, SpaceLevels};
 use super::upkeep;
 use crate::consensus;
@@ -28,6 +29,7 @@ use crate::disk_db::{DiskDb, keys};
 use crate::lease::LEADER_LEASE;
 use crate::log_store::Log;
 use crate::proposer::Proposer;
+use crate::reader::Reader;
 use crate::replica_tasks::ReplicaTasks;
 use crate::settings::Settings;
 use crate::state_machine::{Raft, StateMachine};
@@ -89,6 +91,8 @@ pub(crate) struct Inner {
     pub(crate) rooms: Arc<SpaceLevels>,
     pub(super) lags: Mutex<super::lag::Lags>,
     pub(super) stalls: Mutex<super::stall::Stalls>,
+    /// Limits the frames that all outgoing snapshots hold in memory.
+    pub(super) snapshot_frames: Arc<tokio::sync::Semaphore>,
     /// Held while a disk's damaged metadata is repaired.
     pub(crate) repair_turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -173,6 +177,7 @@ impl Replicas {
             rooms: Arc::default(),
             lags: Mutex::default(),
             stalls: Mutex::default(),
+            snapshot_frames: super::snapshot::send::frame_budget(),
             repair_turn: Arc::default(),
         });
         *inner.upkeep.lock() = vec![
@@ -241,7 +246,7 @@ impl Replicas {
             log.leases().note_restart(stopped_by);
         }
         let (next, installed, broken) = (machine.next(), machine.installed(), machine.broken());
-        let (gate, unrepeatable) = (machine.gate(), machine.unrepeatable());
+        let (gate, unrepeatable, entry_limit) = (machine.gate(), machine.unrepeatable(), machine.entry_limit());
         let connections =
             Connections { registry: Arc::downgrade(&self.inner), group, disk: db.disk(), leases: log.leases().clone() };
         let raft = Raft::new(replica, self.inner.config.clone(), connections, log.clone(), machine).await;
@@ -256,7 +261,8 @@ impl Replicas {
             group,
             id: replica,
             disk: db.clone(),
-            proposer: Proposer::start(group, raft.clone(), log.clone(), settings, &tasks),
+            proposer: Proposer::start(group, raft.clone(), log.clone(), entry_limit, settings, &tasks),
+            reader: Reader::new(db.clone(), store.clone()),
             rounds: ReadRounds::start(replica, raft.clone(), log.clone(), settings, &tasks),
             pulse: HeartbeatState::start(raft.clone(), &tasks),
             tasks,
@@ -268,9 +274,7 @@ impl Replicas {
             broken,
             gate,
             unrepeatable,
-            incoming: Mutex::default(),
-            installing: Mutex::default(),
-            sending: Arc::default(),
+            receiver: SnapshotReceiver::default(),
             exports: Arc::default(),
             stopped: AtomicBool::new(false),
             rooms: self.inner.rooms.clone(),
