@@ -412,7 +412,8 @@ fn wire(
     credentials: Arc<Credentials>,
 ) -> Result<Arc<View>, StartError> {
     let remote = Arc::new(Remote::new(credentials, &format!("node-{}", identity.node), options.protocol));
-    let transport: Arc<dyn cairn_storage_raft::RemoteTransport> = Arc::new(join::Transport(remote.clone()));
+    let levels = Arc::new(level::NodeLevels::new(identity.levels));
+    let transport = Arc::new(join::Transport(remote.clone(), Some(levels.clone())));
     let replicas = Replicas::new(identity.cluster, Some(transport), options.raft.clone(), Arc::new(store::open))
         .map_err(StartError::Settings)?;
     let kept = SavedState::load(&options.directories).filter(|kept| kept.map.cluster == identity.cluster);
@@ -424,7 +425,7 @@ fn wire(
     });
     let session = rand::random();
     let recovering = Recovery::load(&options.directories).is_some_and(|recovery| recovery.generation.is_some());
-    let parts = Parts { entry, session, options, memory, replicas, remote, map, places, recovering };
+    let parts = Parts { entry, session, options, memory, replicas, remote, levels, map, places, recovering };
     let inner = Arc::new(Inner::new(identity, parts));
     let client = Client::new(Arc::new(groups::Groups(inner.clone())), inner.clone());
     Ok(Arc::new(View { inner, client }))

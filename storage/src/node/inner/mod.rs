@@ -51,7 +51,7 @@ pub struct Inner {
     pub replicas: Replicas,
     pub remote: Arc<Remote>,
     pub peers: Mutex<Peers>,
-    pub levels: NodeLevels,
+    pub levels: Arc<NodeLevels>,
     pub reports: Reports,
     pub reachability: Reachability,
     pub formation: FormationState,
@@ -89,11 +89,12 @@ pub struct Parts {
     pub map: ClusterMap,
     pub places: Vec<Place>,
     pub recovering: bool,
+    pub levels: Arc<NodeLevels>,
 }
 
 impl Inner {
     pub fn new(identity: &Identity, parts: Parts) -> Self {
-        let Parts { entry, session, options, memory, replicas, remote, map, places, recovering } = parts;
+        let Parts { entry, session, options, memory, replicas, remote, levels, map, places, recovering } = parts;
         let peers = Peers::new(identity.node, session, places);
         remote.set_places(peers.addresses(), &peers.places());
         remote.set_cluster(&map);
@@ -115,7 +116,7 @@ impl Inner {
             replicas,
             remote,
             peers: Mutex::new(peers),
-            levels: NodeLevels::new(identity.levels),
+            levels,
             recovering: AtomicBool::new(recovering),
             heartbeat_due: Notify::new(),
             refresh: Notify::new(),
