@@ -62,6 +62,14 @@ pub struct RawRequest {
     pub body: Bytes,
 }
 
+impl RawRequest {
+    /// A restored chunk is checked against the BLAKE3 hash in its signed path, so SHA-256 would only cost time.
+    fn payload_hash(&self) -> String {
+        let is_chunk = self.path.starts_with("/_cairn/admin/v1/restore/chunks/");
+        if is_chunk { UNSIGNED_PAYLOAD.to_owned() } else { payload_hash(&self.body) }
+    }
+}
+
 impl From<call::Request> for RawRequest {
     fn from(call::Request { route, segments, query, body }: call::Request) -> Self {
         let segments: Vec<_> = segments.iter().map(|segment| uri_encode(segment)).collect();
@@ -135,7 +143,7 @@ impl Store {
         Box::pin(async move {
             let mut may_strip_prefix = !prefix.is_empty() && !self.strips_prefix.load(Ordering::Relaxed);
             loop {
-                let (headers, hash) = (with_host(request.headers.clone(), &url)?, payload_hash(&request.body));
+                let (headers, hash) = (with_host(request.headers.clone(), &url)?, request.payload_hash());
                 let sent = self
                     .sign_and_send(
                         (&request.method, url.clone(), headers),
