@@ -195,7 +195,7 @@ def admin_routes():
     choices = {"kind": "nodes", "holders": "users", "switch": "enable", "bucket": "things"}
     # The previous release lacks these. One never ends, and the other would give the servers different users.
     added = {f"{ADMIN}/trace", f"{ADMIN}/applications/{{name}}"}
-    added |= {path for path in OPENAPI["paths"] if path.startswith(f"{ADMIN}/gc/early")}
+    added |= {path for path in OPENAPI["paths"] if path.startswith((f"{ADMIN}/gc/early", f"{ADMIN}/restore/cluster"))}
     for path in [path for path in OPENAPI["paths"] if path not in added]:
         plain = re.sub(r"\{(\w+)\}", lambda name: choices.get(name[1], "nothing"), path)
         variants = [f"{plain}/", f"{plain}//", f"{plain}/more", "/" + plain[1:].replace("/", "%2F")]

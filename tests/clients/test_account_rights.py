@@ -329,6 +329,8 @@ ROOTS_ROUTES = [
     "GET gc/early/size",
     "POST gc/early/groups",
     "POST gc/early/disks",
+    "POST restore/cluster/1",
+    "DELETE restore/cluster",
 ]
 
 

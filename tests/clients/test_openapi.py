@@ -198,6 +198,8 @@ def call_with_target(directory, target):
         call_chunks_and_backup(api, disk)
         call_history(api, s3)
         call_replication(api, s3, target)
+        api("check_restore", 1)
+        api("end_restore")
         for operation in ["early_gc_size", "early_gc_groups", "early_gc_disks", "early_gc"]:
             api(operation)
         api("drain", "disks", disk)

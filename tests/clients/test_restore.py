@@ -144,7 +144,7 @@ def test_another_node_joins_the_restored_one(lost, sites):
 def test_the_new_cluster_can_use_erasure_coding(lost, sites):
     site = sites(4)
     words = ["restore", *lost.repository.words, *site.disks]
-    assert "restore without --redundancy" in site.offline(*words, "--redundancy", "4+2", ok=False)
+    assert "add --metadata-only" in site.offline(*words, "--redundancy", "4+2", ok=False)
     site.offline(*words, "--redundancy", "2+2", "--failures", "1")
     site.start()
     chunks = site.cairn("explain", f"s3://plain/sse/{2 * MIB + 1}", "--json")["chunks"]

@@ -14,6 +14,21 @@ bodies! {
         /// The `destination` of each repository that holds backups of this cluster. From cluster level 5.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub destinations: Vec<String>,
+        /// The backup whose chunks the cluster awaits, after `cairn restore --metadata-only`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub restoring: Option<String>,
+    }
+
+    /// One page of the chunks that a group's metadata refers to.
+    pub struct ChunkPage {
+        /// The number of chunks that are complete on their assigned disks.
+        pub complete: u64,
+        /// The number of chunks that are readable, but have a piece on a disk that does not respond.
+        pub unchecked: u64,
+        /// The ids of the other chunks, unless only deleted objects refer to them.
+        pub incomplete: Vec<String>,
+        /// The `after` of the next page.
+        pub next: Option<String>,
     }
 
     /// A backup without some chunks, which the cluster had lost.

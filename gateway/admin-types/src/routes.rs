@@ -96,8 +96,9 @@ routes! {
     /// damaged ones are queued for repair.
     explain() ["bucket", "key", "offset"] => chunks::Placement = GET "admin/v1/explain", "InspectData";
     /// Check that one page of a group's chunks is on its assigned disks. `verify` reads every piece, and `repair`
-    /// queues what is missing. A chunk that has several forms is checked in its best one.
-    fsck_group(group) ["after", "repair", "verify"] => chunks::Check = POST "admin/v1/fsck/groups/{group}", "Heal";
+    /// queues what is missing. A chunk that has several forms is checked in its best one. The pages end at the
+    /// hash `until`, inclusive, so that a client can check several ranges at once.
+    fsck_group(group) ["after", "repair", "until", "verify"] => chunks::Check = POST "admin/v1/fsck/groups/{group}", "Heal";
     /// Check whether the metadata still refers to one page of a disk's pieces.
     fsck_disk(disk) ["after"] => chunks::Check = POST "admin/v1/fsck/disks/{disk}", "Heal";
     /// Report damage in a disk's metadata. With `verify`, the first request starts a full read, and later ones poll it.
@@ -254,6 +255,10 @@ routes! {
     backup_chunk(group, hash) ["len"] => Raw = GET "admin/v1/backup/chunks/{group}/{hash}";
     /// Store a chunk from a backup, and replace damaged pieces of it.
     restore_chunk(group, hash) <= Raw => Empty = PUT "admin/v1/restore/chunks/{group}/{hash}";
+    /// Find the chunks that a restore has yet to store, one page at a time. `repair` also queues them for repair.
+    check_restore(group) ["after", "repair"] => backup::ChunkPage = POST "admin/v1/restore/cluster/{group}";
+    /// End the cluster's restore, if it has one. Each missing chunk must first be stored or queued for repair.
+    end_restore() => Empty = DELETE "admin/v1/restore/cluster";
     /// Agree on a key that protects the backup's master key in transit. The bodies are internal to `cairn restore`.
     restore_key() <= Raw => Raw = POST "admin/v1/restore/key";
     /// Create a bucket that is closed to S3 requests, or resume its restore. The bodies are internal.

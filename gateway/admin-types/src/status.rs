@@ -33,6 +33,8 @@ bodies! {
         MetadataUnavailable,
         DataUnavailable,
         DataLost,
+        /// Some chunks have yet to be restored from a backup.
+        Restoring,
         /// Too few disks have space, or too many nodes are out.
         WritesFail,
         NoTolerance,

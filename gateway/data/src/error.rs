@@ -23,12 +23,19 @@ pub enum ReadError {
     /// The chunk exists, but is not the compressed form of as many bytes as the object's chunk list records.
     #[error("failed to decompress a chunk")]
     Compressed,
+    /// No disk has the chunk, and the cluster's restore has not finished.
+    #[error("a chunk has not been restored from the backup yet")]
+    NotRestored,
 }
 
 impl From<ReadError> for S3Error {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Unavailable => Code::ServiceUnavailable.into(),
+            ReadError::NotRestored => Self::with(
+                Code::ServiceUnavailable,
+                "The object's data has not been restored from the backup yet. Try again when the restore has finished.",
+            ),
             ReadError::Busy => Code::SlowDown.into(),
             ReadError::Lost | ReadError::Sealed | ReadError::Manifest | ReadError::Compressed => {
                 Code::InternalError.into()

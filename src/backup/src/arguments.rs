@@ -81,7 +81,7 @@ pub(crate) struct Create {
     pub location: Option<String>,
     #[command(flatten)]
     pub options: RepositoryOptions,
-    /// Number of chunks to copy concurrently. Each takes up to 16 MiB of memory.
+    /// Number of chunks to copy concurrently; at least one per hard disk is best. Each takes up to 16 MiB of memory.
     #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = value_parser!(u16).range(1..=256))]
     pub workers: u16,
     /// Read the chunks that the destination already has, and copy the damaged ones again.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Error, Result};
 use cairn_storage_base::backoff::{Backoff, with_jitter};
+use futures::future::BoxFuture;
 use http::StatusCode;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The delays between these attempts add up to about a minute, which outlasts an election or the restart of a node.
 const ATTEMPTS: u32 = 10;
@@ -44,4 +46,9 @@ pub(crate) fn is_transient(status: StatusCode) -> bool {
 /// Runs file I/O or a long computation outside the runtime's workers.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.context("a background task failed")?
+}
+
+/// Runs `work` as a task of its own, so that it can use another core. Dropping the future cancels it.
+pub async fn spawned(work: BoxFuture<'static, Result<()>>) -> Result<()> {
+    AbortOnDropHandle::new(tokio::spawn(work)).await.context("a background task failed")?
 }

@@ -1,13 +1,15 @@
 //! Requests to the admin API of the cluster that is restored into.
 
-use anyhow::{Context, Error, Result};
-use cairn_cli_backup::task::retry;
+use anyhow::{Context, Error, Result, ensure};
+use bytes::Bytes;
+use cairn_cli_backup::task::{retry, spawned};
 use cairn_cli_common::endpoint::{Endpoint, status_of};
 use cairn_gateway_admin::api::restore::wire;
 use cairn_gateway_admin_types::call::{Call, Raw};
 use cairn_gateway_admin_types::chunks::Check;
 use cairn_gateway_admin_types::routes;
-use cairn_storage::types::ChunkId;
+use cairn_gateway_admin_types::status::Status;
+use cairn_storage::types::{ChunkId, GroupId, ROOT_GROUP};
 use http::StatusCode;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,10 +26,24 @@ pub async fn fsck(endpoint: &Endpoint, check: Call<Check>, after: Option<&str>, 
     retry(retry_status, || endpoint.call_long(request.clone().into())).await
 }
 
-pub async fn put_chunk(endpoint: &Endpoint, id: ChunkId, bytes: &[u8]) -> Result<()> {
-    let call = || routes::restore_chunk(&id.group.to_string(), &hex::encode(id.hash), &Raw(bytes.to_vec()));
-    let put = retry(retry_status, || endpoint.call(call())).await;
-    put.map(drop).with_context(|| format!("failed to store chunk {id}"))
+/// Stores a chunk from a task of its own, so that copying the bodies is not limited to one core.
+pub async fn put_chunk(endpoint: &Endpoint, id: ChunkId, bytes: Bytes) -> Result<()> {
+    let endpoint = endpoint.clone();
+    let call = move || {
+        let mut call = routes::restore_chunk(&id.group.to_string(), &hex::encode(id.hash), &Raw(Vec::new()));
+        call.request.body = bytes.to_vec();
+        call
+    };
+    let put = spawned(Box::pin(async move { retry(retry_status, || endpoint.call(call())).await.map(drop) })).await;
+    put.with_context(|| format!("failed to store chunk {id}"))
+}
+
+/// Returns the groups that hold buckets.
+pub fn metadata_groups(endpoint: &Endpoint, status: &Status) -> Result<Vec<GroupId>> {
+    let groups = status.groups.iter().map(|group| GroupId(group.group));
+    let groups: Vec<_> = groups.filter(|group| *group != ROOT_GROUP).collect();
+    ensure!(!groups.is_empty(), "the cluster reports no metadata groups; see `cairn status{}`", endpoint.flags());
+    Ok(groups)
 }
 
 /// Sends a request of [`wire`] to a route below `restore`. Not retried, because most steps are not idempotent.

@@ -11,20 +11,22 @@ use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::place::bucket_name;
 use cairn_storage::types::Form;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, value_parser};
 
 const NEW_CLUSTER: &str = "New cluster";
 const RUNNING_CLUSTER: &str = "Running cluster";
 const OBJECTS: &str = "Objects of a bucket (with --bucket)";
 const KEYS: &str = "Keys, for a new cluster or for objects";
 /// The arguments that exclude a restore of objects.
-const NOT_FOR_OBJECTS: [&str; 5] = ["directories", "damaged", "owner", "abandon", "keep_lifecycle"];
+const NOT_FOR_OBJECTS: [&str; 8] =
+    ["directories", "metadata_only", "chunks", "workers", "damaged", "owner", "abandon", "keep_lifecycle"];
 
 #[derive(Debug, Args)]
 #[command(
-    group(ArgGroup::new("what").required(true).args(["directories", "bucket", "damaged"])),
+    group(ArgGroup::new("what").required(true).args(["directories", "bucket", "damaged", "chunks"])),
     group(ArgGroup::new("objects").multiple(true).args(["key", "prefix", "to"]).conflicts_with_all(NOT_FOR_OBJECTS)),
     override_usage = "cairn restore [OPTIONS] --key-file <FILE> <SOURCE> <DIR>...\n       \
+                      cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --chunks\n       \
                       cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --bucket <NAME> [--key <KEY> | --prefix <FOLDER>] [--to <DIR>]\n       \
                       cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --damaged"
 )]
@@ -64,8 +66,16 @@ pub struct Restore {
     #[arg(long, conflicts_with_all = ["damaged", "abandon"])]
     pub(crate) allow_missing: bool,
 
+    /// Number of chunks to copy concurrently. Each takes up to 16 MiB of memory [default: one per disk, 16 to 128]
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u16).range(1..=1024))]
+    workers: Option<u16>,
+
     #[command(flatten)]
     pub(crate) endpoint: Endpoint,
+
+    /// Leave out the chunks, so that more nodes can join before --chunks restores them.
+    #[arg(long, conflicts_with_all = ["damaged", "bucket", "chunks"], help_heading = NEW_CLUSTER)]
+    pub(crate) metadata_only: bool,
 
     /// Leave replication rules enabled, and keep their queues. Old versions may then cover newer ones at the target.
     #[arg(long, conflicts_with_all = ["damaged", "bucket"], help_heading = NEW_CLUSTER)]
@@ -101,6 +111,13 @@ pub struct Restore {
     #[arg(long, conflicts_with_all = ["damaged", "bucket"], help_heading = NEW_CLUSTER)]
     pub(crate) allow_locked_keys: bool,
 
+    /// Store the chunks that --metadata-only left out. Repeat it to resume.
+    ///
+    /// To take them from a repository that lacks the cluster's backup, name one of its backups with --backup.
+    #[arg(long, conflicts_with_all = ["verify", "new_name", "owner"], help_heading = RUNNING_CLUSTER)]
+    #[arg(conflicts_with_all = ["keep_lifecycle", "keep_replication", "allow_locked_keys"])]
+    pub(crate) chunks: bool,
+
     /// Put back the chunks that fsck reports as lost, which heals their objects in place.
     ///
     /// The objects keep their version ids. Damaged metadata, and chunks that no backup has, are listed, and the exit
@@ -128,10 +145,10 @@ pub struct Restore {
     #[arg(long, value_name = "USER", conflicts_with_all = ["directories", "damaged"], help_heading = RUNNING_CLUSTER)]
     pub(crate) owner: Option<String>,
 
-    /// With --bucket: give up its unfinished restore, and open the bucket with what it has.
+    /// With --bucket or --chunks: give up the unfinished restore, without reading SOURCE.
     ///
-    /// The bucket then lacks its Object Lock configuration, lifecycle rules, inventories and quota, and its versioning
-    /// may be suspended. The locks of its versions stay in force.
+    /// A bucket opens without its Object Lock configuration, lifecycle rules, inventories and quota, and its versioning
+    /// may be suspended. The locks of its versions stay in force. A cluster reports its missing chunks as lost.
     #[arg(long, conflicts_with_all = ["directories", "damaged"], help_heading = RUNNING_CLUSTER)]
     pub(crate) abandon: bool,
 
@@ -197,6 +214,11 @@ impl ObjectOptions {
 impl Restore {
     pub(crate) async fn choose_backup(&self, repository: &Repository) -> Result<Index> {
         Box::pin(choose_backup(repository, self.backup.as_deref(), must_ask(self.objects.yes))).await
+    }
+
+    /// Returns how many chunks to copy concurrently. Each goes to several disks, so one per disk keeps all busy.
+    pub(crate) fn workers(&self, disks: usize) -> usize {
+        self.workers.map_or(disks.clamp(16, 128), usize::from)
     }
 
     /// Refuses local outputs that were probably meant as remote ones.

@@ -3,23 +3,31 @@
 //! A chunk is named by its hash, so it does not matter which backup brought it into the repository. Damaged
 //! metadata cannot be healed this way, and is only reported.
 
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_backup::repository::Repository;
+use cairn_cli_backup::repository::{ChunkQueue, Repository};
 use cairn_cli_common::confirm::count;
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::fsck::{Page, Scan};
 use cairn_cli_common::{json::show, outln};
 use cairn_gateway_admin_types::chunks::{Check, FindingKind};
 use cairn_gateway_admin_types::routes;
 use cairn_storage::types::ChunkId;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
 use crate::api;
 use crate::arguments::Restore;
 use crate::faults::Faults;
 
-const CONCURRENT_CHUNKS: usize = 8;
+/// The chunks of one page of fsck share a few disks, so the findings of many pages are stored together. A batch ends
+/// at this many pages with damage, or after this time.
+const BATCH_PAGES: usize = 256;
+const BATCH_TIME: Duration = Duration::from_secs(600);
+const CONCURRENT_RECHECKS: usize = 8;
 
 #[derive(Default)]
 struct Totals {
@@ -34,18 +42,16 @@ struct Totals {
 pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()> {
     let (endpoint, flags) = (&arguments.endpoint, arguments.endpoint.flags());
     let status = endpoint.call(routes::status()).await?;
-    let groups: Vec<u32> = status.groups.iter().map(|group| group.group).filter(|group| *group > 0).collect();
-    ensure!(!groups.is_empty(), "the cluster reports no metadata groups; see `cairn status{flags}`");
+    let (groups, workers) = (api::metadata_groups(endpoint, &status)?, arguments.workers(status.disks.len()));
     let mut metadata = Faults::default();
     for disk in status.disks.iter().filter(|disk| disk.up) {
         check_metadata(arguments, &disk.id, &mut metadata).await?;
     }
     let mut totals = Totals::default();
-    for group in groups {
-        let restored = restore_group(repository, arguments, group, &mut totals).await;
-        // Damaged metadata is the likely cause of a failure.
-        restored.or_else(|error| ensure_intact(&metadata, &flags).and(Err(error)))?;
-    }
+    let scan = Scan::of_groups(groups.iter().map(ToString::to_string).collect(), &status, arguments.verify);
+    let restored = restore_groups(repository, arguments, scan, workers, &mut totals).await;
+    // Damaged metadata is the likely cause of a failure.
+    restored.or_else(|error| ensure_intact(&metadata, &flags).and(Err(error)))?;
     let Totals { checked, restored, bytes, unreachable, not_restored } = totals;
     let report = json!({
         "checked": checked,
@@ -97,29 +103,48 @@ fn ensure_intact(metadata: &Faults, flags: &str) -> Result<()> {
     )
 }
 
-async fn restore_group(repository: &Repository, arguments: &Restore, group: u32, totals: &mut Totals) -> Result<()> {
-    let (endpoint, check, mut after) = (&arguments.endpoint, || routes::fsck_group(&group.to_string()), None::<String>);
-    loop {
-        let page = api::fsck(endpoint, check(), after.as_deref(), arguments.verify).await?;
-        totals.checked += page.checked.context("the response of fsck has no count")?;
-        let unreachable = page.findings.iter().filter(|finding| finding.problem == FindingKind::Unreachable);
-        totals.unreachable += unreachable.count() as u64;
-        let stored = put_all_back(repository, endpoint, damaged_chunks(&page)?, &mut totals.not_restored).await?;
-        if !stored.is_empty() {
-            // A failing disk may accept a chunk and still not return it.
-            let remaining = damaged_chunks(&api::fsck(endpoint, check(), after.as_deref(), arguments.verify).await?)?;
-            for (id, len) in stored {
-                if remaining.contains(&id) {
+async fn restore_groups<'a>(
+    repository: &Repository,
+    arguments: &'a Restore,
+    mut scan: Scan<'a>,
+    workers: usize,
+    totals: &mut Totals,
+) -> Result<()> {
+    let endpoint = &arguments.endpoint;
+    let check = |request: &Page| api::fsck(endpoint, request.group_call(), None, arguments.verify).boxed();
+    let mut has_more = true;
+    while has_more {
+        let (mut queue, mut damaged_pages, began) = (ChunkQueue::default(), Vec::new(), Instant::now());
+        while damaged_pages.len() < BATCH_PAGES && began.elapsed() < BATCH_TIME {
+            let Some((request, page)) = scan.next(&check).await else {
+                has_more = false;
+                break;
+            };
+            let page = page?;
+            totals.checked += page.checked.context("the response of fsck has no count")?;
+            let unreachable = page.findings.iter().filter(|finding| finding.problem == FindingKind::Unreachable);
+            totals.unreachable += unreachable.count() as u64;
+            let damaged = damaged_chunks(&page)?;
+            damaged_pages.extend((!damaged.is_empty()).then_some(request));
+            damaged.into_iter().try_for_each(|id| queue.push(repository, id))?;
+        }
+        let mut stored = put_all_back(repository, endpoint, queue, workers, &mut totals.not_restored).await?;
+        if stored.is_empty() {
+            continue;
+        }
+        // A failing disk may accept a chunk and still not return it.
+        let mut rechecks = stream::iter(&damaged_pages).map(&check).buffer_unordered(CONCURRENT_RECHECKS);
+        while let Some(page) = rechecks.try_next().await? {
+            for id in damaged_chunks(&page)? {
+                if stored.remove(&id).is_some() {
                     totals.not_restored.add(&format!("chunk {id} was stored, but still cannot be read"));
-                } else {
-                    totals.restored += 1;
-                    totals.bytes += len;
                 }
             }
         }
-        let Some(next) = page.next else { return Ok(()) };
-        after = Some(next);
+        totals.restored += stored.len() as u64;
+        totals.bytes += stored.values().sum::<u64>();
     }
+    Ok(())
 }
 
 /// Returns the chunks in a page of fsck that are lost, or have a copy that gives I/O errors and may have no other.
@@ -133,14 +158,16 @@ fn damaged_chunks(page: &Check) -> Result<Vec<ChunkId>> {
 async fn put_all_back(
     repository: &Repository,
     endpoint: &Endpoint,
-    chunks: Vec<ChunkId>,
+    mut chunks: ChunkQueue,
+    workers: usize,
     faults: &mut Faults,
-) -> Result<Vec<(ChunkId, u64)>> {
-    let puts = stream::iter(chunks).map(|id| async move { (id, put_back(repository, endpoint, id).await) });
-    let (mut puts, mut stored) = (puts.buffer_unordered(CONCURRENT_CHUNKS), Vec::new());
-    while let Some((id, put)) = puts.next().await {
+) -> Result<HashMap<ChunkId, u64>> {
+    let put = |id| async move { anyhow::Ok((id, put_back(repository, endpoint, id).await)) };
+    let mut puts = stream::iter(chunks.ordered()?).map_ok(put).try_buffer_unordered(workers);
+    let mut stored = HashMap::new();
+    while let Some((id, put)) = puts.try_next().await? {
         match put {
-            Ok(Some(len)) => stored.push((id, len)),
+            Ok(Some(len)) => _ = stored.insert(id, len),
             Ok(None) => faults.add(&format!("chunk {id} is in no backup")),
             Err(error) => faults.add_if_of_repository(error)?,
         }
@@ -153,6 +180,6 @@ async fn put_back(repository: &Repository, endpoint: &Endpoint, id: ChunkId) -> 
     let Some(bytes) = repository.find_chunk(&id.hash).await.with_context(|| format!("chunk {id}"))? else {
         return Ok(None);
     };
-    api::put_chunk(endpoint, id, &bytes).await?;
+    api::put_chunk(endpoint, id, bytes.clone()).await?;
     Ok(Some(bytes.len() as u64))
 }

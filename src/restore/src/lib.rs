@@ -2,7 +2,7 @@
 //! or writes objects as local files.
 //!
 //! A cluster or bucket that is being restored serves nothing until it is complete, unless the operator abandons the
-//! bucket's restore.
+//! bucket's restore, or restores the cluster's chunks separately.
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod api;
@@ -50,7 +50,7 @@ async fn objects_unboxed(arguments: &Restore, keys: OperatorKeys) -> Result<()> 
     with_repository(arguments, async |repository| Box::pin(objects::restore(repository, arguments, keys)).await).await
 }
 
-/// Restores a bucket, or lost chunks, through the admin API.
+/// Restores a bucket, lost chunks or a new cluster's chunks through the admin API.
 ///
 /// # Errors
 /// The cluster refuses, or the repository lacks some of the data.
@@ -65,6 +65,13 @@ async fn into_running_cluster_unboxed(arguments: &Restore) -> Result<()> {
         Some(name) => {
             with_repository(arguments, async |repository| Box::pin(bucket::restore(repository, arguments, name)).await)
                 .await
+        }
+        None if arguments.abandon => Box::pin(cluster::online::abandon(&arguments.endpoint)).await,
+        None if arguments.chunks => {
+            with_repository(arguments, async |repository| {
+                Box::pin(cluster::online::restore(repository, arguments)).await
+            })
+            .await
         }
         None => {
             with_repository(arguments, async |repository| Box::pin(damaged::restore(repository, arguments)).await).await

@@ -36,6 +36,7 @@ pub(crate) fn evaluate(view: &View<'_>, group: GroupId, query: &Query) -> Result
             let state = view.load::<GroupState>(&view.keys.state())?.unwrap_or_default();
             Ok(Answer::Clock { time_ms: state.expiry_time_ms(), grace_ms: state.grace_ms })
         }
+        Query::UnfinishedRestore => Ok(Answer::UnfinishedRestore(view.load(&view.keys.unfinished_restore())?)),
         Query::Level => Ok(Answer::Level(view.load(&view.keys.level())?.unwrap_or(Level::V1))),
         Query::Map
         | Query::Pressure

@@ -54,6 +54,10 @@ impl Keys {
         self.general(Table::Backup, &[&[1]])
     }
 
+    pub fn unfinished_restore(&self) -> Key {
+        self.general(Table::Backup, &[&[2]])
+    }
+
     pub fn last_backup(&self) -> Key {
         self.general(Table::Backup, &[&[0]])
     }

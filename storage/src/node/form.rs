@@ -85,7 +85,7 @@ pub fn check_redundancy(options: &NodeOptions) -> Result<(), StartError> {
     cairn_storage_balance::check_scheme(&map, scheme).map_err(|refusal| {
         let refusal = refusal.0.trim_end_matches('.');
         let advice = match options.is_restoring {
-            true => "If more nodes will join, restore without --redundancy, and then run `cairn config set redundancy`",
+            true => "If more nodes will join, add --metadata-only",
             false => "If more nodes will join this one, start it with --advertise",
         };
         StartError::Settings(format!("{refusal}. {advice}"))

@@ -9,6 +9,7 @@ use crate::language::{grouped, t, tf, tn};
 pub(super) fn summarize(status: &Status) -> (&'static str, &'static str, Vec<String>) {
     let (severity, headline) = match status.condition {
         Condition::MetadataUnavailable => ("bad", t("Some buckets are currently unavailable.")),
+        Condition::Restoring => ("bad", t("Some objects cannot be read until the restore finishes.")),
         Condition::DataUnavailable => ("bad", t("Some objects cannot be read until disks come back.")),
         Condition::DataLost => ("bad", t("Some data is lost and cannot be read.")),
         Condition::WritesFail if status.problems.iter().any(|problem| problem.kind == "too-few-nodes") => {

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::client::{Client, DiskError};
+use cairn_storage_api::client::{Client, DiskError, backup};
 use cairn_storage_base::request_context::Timer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form};
 use cairn_storage_erasure::locate::{Located, Search, locate};
@@ -130,7 +130,7 @@ impl Reader {
             Some(pieces) => Ok(pieces),
             None => Box::pin(self.search(map, unit, last_form, &findings)).await,
         };
-        if let Some(known) = findings.repair() {
+        if let Some(known) = findings.repair().filter(|_| !matches!(result, Err(ReadError::NotRestored))) {
             self.notes.bad(unit.id, known);
         }
         if let Ok(pieces) = &result {
@@ -211,6 +211,9 @@ impl Reader {
             }
         }
         let error = findings.error();
+        if matches!(error, ReadError::Lost) && matches!(backup::unfinished_restore(&self.client).await, Ok(Some(_))) {
+            return Err(ReadError::NotRestored);
+        }
         tracing::error!(chunk = %unit.id, %error, "failed to read a chunk from any disk");
         Err(error)
     }

@@ -29,8 +29,6 @@ use crate::source::{Key, Source};
 
 const CONCURRENT_KEYS: usize = 32;
 const CONCURRENT_PARTS: usize = 8;
-/// The most chunks in memory, for all keys together.
-const CONCURRENT_CHUNKS: usize = 12;
 
 /// What all runs of this process have written.
 pub struct Totals {
@@ -62,6 +60,8 @@ pub struct Copier<'a> {
     repository: &'a Repository,
     source: &'a Source,
     totals: &'a Totals,
+    /// The most chunks in memory, for all keys together.
+    workers: usize,
     chunk_permits: Semaphore,
     allows_missing: bool,
     /// Whether the gateway knows `Step::PutMany`.
@@ -76,8 +76,9 @@ impl<'a> Copier<'a> {
         begun: Begun,
         (repository, source): (&'a Repository, &'a Source),
         totals: &'a Totals,
+        workers: usize,
     ) -> Self {
-        let (bucket, chunk_permits) = (bucket.to_owned(), Semaphore::new(CONCURRENT_CHUNKS));
+        let (bucket, chunk_permits) = (bucket.to_owned(), Semaphore::new(workers));
         let (endpoint, allows_missing, faults) = (&arguments.endpoint, arguments.allow_missing, RefCell::default());
         Self {
             endpoint,
@@ -86,6 +87,7 @@ impl<'a> Copier<'a> {
             repository,
             source,
             totals,
+            workers,
             chunk_permits,
             allows_missing,
             has_batches: false,
@@ -292,7 +294,7 @@ impl<'a> Copier<'a> {
             Data::Inline(bytes) => self.totals.progress.add(bytes.len() as u64),
             Data::Chunks(chunks) => {
                 let ids = chunks.iter().map(|chunk| Ok(ChunkId { group: self.begun.group, hash: chunk.hash }));
-                stream::iter(ids).try_for_each_concurrent(CONCURRENT_CHUNKS, |id| self.upload_chunk(id)).await?;
+                stream::iter(ids).try_for_each_concurrent(self.workers, |id| self.upload_chunk(id)).await?;
             }
         }
         Ok(data)
@@ -301,7 +303,7 @@ impl<'a> Copier<'a> {
     async fn upload_chunk(&self, id: ChunkId) -> Result<()> {
         let _permit = self.chunk_permits.acquire().await?;
         let bytes = self.repository.read_chunk(&id.hash).await?;
-        api::put_chunk(self.endpoint, id, &bytes).await?;
+        api::put_chunk(self.endpoint, id, bytes.clone()).await?;
         self.totals.progress.add(bytes.len() as u64);
         Ok(())
     }

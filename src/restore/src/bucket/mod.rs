@@ -40,7 +40,7 @@ struct Settings {
 pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &str) -> Result<()> {
     let (endpoint, name) = (&arguments.endpoint, arguments.target_name(old_name)?);
     // Not retried, so that a wrong endpoint or key is reported at once.
-    endpoint.call(routes::status()).await?;
+    let workers = arguments.workers(endpoint.call(routes::status()).await?.disks.len());
     let index = arguments.choose_backup(repository).await?;
     let source = Source::open(repository, &index, old_name).await?;
     let settings = settings(&source, name, arguments.keep_lifecycle)?;
@@ -49,7 +49,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore, old_name: &st
     let run = || async {
         let begin = begin(arguments, &index, &source, &settings).await?;
         let begun = api::post(endpoint, |body| routes::begin_restore(name, body), &begin).await?;
-        let mut copier = Copier::new(arguments, name, begun, (repository, &source), &totals);
+        let mut copier = Copier::new(arguments, name, begun, (repository, &source), &totals, workers);
         let faults = Box::pin(copier.copy_all()).await?;
         if !arguments.allow_missing {
             faults.ensure_none(

@@ -7,7 +7,7 @@ use cairn_cli_backup::progress::Progress;
 use cairn_cli_backup::repository::{Index, Repository};
 use cairn_storage::client::{Client, ServiceError};
 use cairn_storage::types::{BucketId, ClusterMap, GroupId, ROOT_GROUP};
-use cairn_storage_api::meta::backup::BackupCommand;
+use cairn_storage_api::meta::backup::{BackupCommand, UnfinishedRestore};
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::replication::MAX_ENTRIES;
 use cairn_storage_api::meta::{Command, Rejection, RootCommand, TypedCommand, commands, queries};
@@ -43,6 +43,13 @@ pub async fn load(client: &Client, repository: &Repository, index: &Index, damag
     groups.try_for_each_concurrent(CONCURRENT_GROUPS, load).await?;
     free_lost_buckets(client, damage).await?;
     set_defaults(client, index).await
+}
+
+/// Records that the cluster lacks the backup's chunks. This must precede [`load`], or the new disks would queue all
+/// chunks for repair.
+pub async fn await_chunks(client: &Client, index: &Index) -> Result<()> {
+    let command = BackupCommand::SetRestore(Some(UnfinishedRestore { backup: index.name.clone() }));
+    send(client, ROOT_GROUP, Command::Backup(Box::new(command))).await.map(drop)
 }
 
 /// Frees the names of the buckets whose group is lost, so that they can be restored from another backup.

@@ -1,10 +1,12 @@
 //! Forms a new cluster from a backup, on a node that runs in this process and serves nobody else.
 //!
 //! The metadata is loaded before the chunks, so the disks' garbage collection never sees a chunk without its reference.
+//! With `--metadata-only`, the chunks are left to [`online`].
 
 mod chunks;
 mod directories;
 mod metadata;
+pub(crate) mod online;
 mod secrets;
 mod summary;
 
@@ -20,6 +22,7 @@ use cairn_storage::node::{Node, NodeOptions};
 use cairn_storage::seal::Keyring;
 use cairn_storage::types::Level;
 
+use self::chunks::Target;
 use self::directories::{Directories, Stage};
 use self::summary::Summary;
 use crate::arguments::Restore;
@@ -79,6 +82,8 @@ fn node_options(index: &Index, arguments: &Restore, new: &NewNode) -> Result<Nod
     let options = NodeOptions {
         directories: new.directories.clone(),
         rpc: "127.0.0.1:0".to_owned(),
+        // A node that expects peers accepts a scheme that is too wide for its own disks.
+        advertise: arguments.metadata_only.then(|| "127.0.0.1:0".to_owned()),
         failures: arguments.failures,
         redundancy: arguments.redundancy,
         rack: "default".to_owned(),
@@ -115,8 +120,9 @@ async fn report_losses(repository: &Repository, index: &Index, damage: &Damage, 
 fn plan(index: &Index, arguments: &Restore, damage: &Damage) -> String {
     let lost = index.groups.iter().filter(|group| damage.lacks_group(group.group));
     let lost: String = lost.map(|group| format!(", without group {}", group.group)).collect();
+    let extent = if arguments.metadata_only { ", metadata only" } else { "" };
     format!(
-        "backup {} of cluster {}, redundancy {}, failures {}, keep lifecycle {}, keep replication {}{lost}",
+        "backup {} of cluster {}, redundancy {}, failures {}, keep lifecycle {}, keep replication {}{lost}{extent}",
         index.name,
         index.cluster,
         arguments.redundancy.unwrap_or_default(),
@@ -141,6 +147,7 @@ async fn fill(
             (summary, Some(locked))
         }
         _ => {
+            metadata::await_chunks(&client, index).await?;
             metadata::load(&client, repository, index, &damage).await?;
             (metadata::prepare(&client, arguments).await?, None)
         }
@@ -149,8 +156,16 @@ async fn fill(
     let (directories, loaded) = (directories.clone(), Stage::Loaded(summary.clone()));
     blocking(move || directories.mark(loaded)).await?;
 
-    summary.chunks = chunks::store(&client, repository, index, &mut damage).await?;
+    summary.metadata_only = arguments.metadata_only;
+    let (target, groups) = (Target::local(&client), Vec::from_iter(client.map().metadata_groups()));
+    if !summary.metadata_only {
+        let workers = arguments.workers(new.directories.len());
+        summary.chunks = Box::pin(target.fill(&groups, (repository, index), workers, &mut damage)).await?.complete;
+    }
     summary.not_restored = report_losses(repository, index, &damage, arguments.allow_missing).await?;
+    if !summary.metadata_only {
+        target.end(&groups, damage.is_empty()).await?;
+    }
     let (root, is_new) = secrets::root_credentials(node).await?;
     (summary.root_access_key, summary.is_root_new) = (root.access_key.clone(), is_new);
     summary.is_root_saved = !new.has_root_keys;

@@ -22,6 +22,9 @@ pub struct Summary {
     pub versions: u64,
     pub bytes: u64,
     pub chunks: u64,
+    /// Whether the chunks were left out.
+    #[serde(default)]
+    pub metadata_only: bool,
     /// The number of objects, versions and buckets whose data the repository lacks.
     #[serde(default)]
     pub not_restored: u64,
@@ -51,7 +54,8 @@ impl Summary {
         show(output, &report, || {
             let Self { users, buckets, versions, bytes, chunks, .. } = self;
             outln!(
-                "Restored backup {} of {}: {}, {}, {} ({}).",
+                "Restored {}backup {} of {}: {}, {}, {} ({}).",
+                if self.metadata_only { "the metadata of " } else { "" },
                 index.name,
                 index.time(),
                 count(*users, "user"),
@@ -60,6 +64,7 @@ impl Summary {
                 ByteSize(*bytes)
             );
             match self.not_restored {
+                0 if self.metadata_only => {}
                 0 => outln!("All {chunks} chunks are on their disks."),
                 lost => outln!("The restore is partial: {lost} of the backup's objects or buckets are missing."),
             }
@@ -110,6 +115,10 @@ impl Summary {
         }
         let directories: Vec<String> = directories.iter().map(|path| quoted(&path.to_string_lossy())).collect();
         outln!("  cairn server {}", directories.join(" "));
+        if self.metadata_only {
+            outln!("Then start the other nodes with empty directories. Once all have joined, restore the chunks:");
+            outln!("  cairn restore REPOSITORY --key-file FILE --chunks");
+        }
     }
 }
 

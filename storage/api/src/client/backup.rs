@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Client, ServiceError};
 use crate::meta::backup::{
     BackupCommand, BackupStatus, Destination, ExportAnswer, ExportRequest, ExportStep, MAX_HOLDS, PausedAt,
+    UnfinishedRestore,
 };
 use crate::meta::{Command, Rejection, queries};
 
@@ -211,6 +212,17 @@ pub async fn overview(client: &Client) -> Result<Overview, BackupError> {
         overview.destinations = client.read(ROOT_GROUP, queries::BackupDestinations {}).await?;
     }
     Ok(overview)
+}
+
+/// Returns the restore whose chunks the cluster still awaits. Below cluster level 6 there is none.
+///
+/// # Errors
+/// The root group does not respond.
+pub async fn unfinished_restore(client: &Client) -> Result<Option<UnfinishedRestore>, ServiceError> {
+    if client.level() < Level::V6 {
+        return Ok(None);
+    }
+    client.read(ROOT_GROUP, queries::UnfinishedRestore {}).await
 }
 
 fn require_level(client: &Client) -> Result<(), LevelTooLow> {

@@ -43,12 +43,16 @@ pub enum BackupCommand {
     Complete { id: u64, name: String },
     /// Records the newest backup in a repository; see [`Destination`]. Root group only; needs cluster level 5.
     RecordDestination { location: [u8; 32], name: String, lost_chunks: u64 },
+    /// Records that the chunks of a loaded backup have yet to be stored, or with `None` that this has ended. Root group
+    /// only; needs cluster level 6.
+    SetRestore(Option<UnfinishedRestore>),
 }
 
 impl BackupCommand {
     /// See `Command::level`.
     pub fn level(&self) -> Level {
         match self {
+            Self::SetRestore(_) => Level::V6,
             Self::RecordDestination { .. } => Level::V5,
             Self::Hold { .. }
             | Self::Release { .. }
@@ -100,6 +104,13 @@ pub struct Destination {
     pub time_ms: UnixMillis,
     /// Above zero for a partial backup.
     pub lost_chunks: u64,
+}
+
+/// A backup of which the cluster has the metadata, but not yet all chunks. Until it does, a chunk that no disk has is
+/// not considered lost.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedRestore {
+    pub backup: String,
 }
 
 /// The result of `Query::Backup`.

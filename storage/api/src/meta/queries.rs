@@ -72,6 +72,7 @@ requests! { Query, Answer, Query, identity, Some;
     SpaceUsage {} -> usage::SpaceUsage { Answer::SpaceUsage(usage) => *usage }
     Backup {} -> BackupStatus { Answer::Backup(status) => *status }
     BackupDestinations {} -> Vec<backup::Destination> { Answer::BackupDestinations(all) => all }
+    UnfinishedRestore {} -> Option<backup::UnfinishedRestore> { Answer::UnfinishedRestore(restore) => restore }
 
     UserByAccessKey { access_key: String } -> Option<Box<UserRecord>> { Answer::User(user) => user }
     UserById { id: UserId } -> Option<Box<UserRecord>> { Answer::User(user) => user }

@@ -270,6 +270,8 @@ pub enum Query {
         manifest: ManifestId,
         range: std::ops::Range<u64>,
     },
+    /// Root group; needs cluster level 6.
+    UnfinishedRestore,
 }
 
 /// The fields of `Query::Object`.
@@ -450,6 +452,7 @@ pub enum Answer {
     Garbage(Box<GarbageState>),
     SpaceUsage(Box<SpaceUsage>),
     Shareable(Option<Box<super::record::Shareable>>),
+    UnfinishedRestore(Option<super::backup::UnfinishedRestore>),
 }
 
 /// A version that marks its key as deleted.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{
     BackupCommand, CompletedBackup, Destination, Hold, MAX_BACKUP_NAME_LEN, MAX_DESTINATIONS, MAX_HOLD_MS, MAX_HOLDS,
+    UnfinishedRestore,
 };
 use cairn_storage_api::meta::command::{Command, Outcome, Rejection, RootCommand};
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
@@ -35,6 +36,7 @@ impl Applier<'_> {
             BackupCommand::RecordDestination { location, name, lost_chunks } => {
                 self.record_destination(*location, name, *lost_chunks)?;
             }
+            BackupCommand::SetRestore(restore) => self.set_restore(restore.as_ref())?,
             BackupCommand::BeginLoad => self.begin_load()?,
             BackupCommand::Load { frame } => self.load_frame(frame)?,
             BackupCommand::FinishLoad => self.finish_load()?,
@@ -114,6 +116,17 @@ impl Applier<'_> {
         all.push(Destination { location, name: name.to_owned(), time_ms: self.timestamp_ms, lost_chunks });
         all.drain(..all.len().saturating_sub(MAX_DESTINATIONS));
         Ok(self.overlay.put(key, &Destinations(all))?)
+    }
+
+    fn set_restore(&mut self, restore: Option<&UnfinishedRestore>) -> Applied<()> {
+        require(self.group == ROOT_GROUP)?;
+        let key = self.keys.unfinished_restore();
+        let Some(restore) = restore else {
+            self.overlay.delete(key);
+            return Ok(());
+        };
+        require((1..=MAX_BACKUP_NAME_LEN).contains(&restore.backup.len()))?;
+        Ok(self.overlay.put(key, restore)?)
     }
 
     /// Rejects a command that could read or change a partly loaded state. Garbage collection, for one, would take a

@@ -1,7 +1,7 @@
 //! The frames of a backup, and the stored records of holds and loads.
 
 use bytes::Bytes;
-use cairn_storage_api::meta::backup::{CompletedBackup, Destination, Hold};
+use cairn_storage_api::meta::backup::{CompletedBackup, Destination, Hold, UnfinishedRestore};
 use cairn_storage_base::types::GroupId;
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +113,7 @@ stored! {
     Loading, "load progress";
     VersionBase, "version base";
     CompletedBackup, "completed backup";
+    UnfinishedRestore, "unfinished restore";
 }
 
 /// A value of any type in its stored form, which includes its own version byte.
@@ -155,6 +156,7 @@ mod tests {
         assert_eq!(encode(&completed).unwrap(), [1, 2, 1, b'n', 3]);
         let destination = Destination { location: [0xab; 32], name: "n".to_owned(), time_ms: 3, lost_chunks: 4 };
         assert_eq!(hex::encode(encode(&Destinations(vec![destination])).unwrap()), format!("0101{digest}016e0304"));
+        assert_eq!(encode(&UnfinishedRestore { backup: "n".to_owned() }).unwrap(), [1, 1, b'n']);
         assert_eq!(encode(&Verbatim(Bytes::from_static(&[9, 8]))).unwrap(), [9, 8]);
     }
 }

@@ -1,6 +1,7 @@
 //! A sample of each command, result, query and answer that cluster level 6 added. `storage/api/tests/levels_test.rs`
 //! pins their encodings.
 
+use cairn_storage_api::meta::backup::{BackupCommand, UnfinishedRestore};
 use cairn_storage_api::meta::command::{
     CopyChunks, NewBody, NewContent, PutAnnotated, SharedChunks, StorePart, WriteCondition,
 };
@@ -60,6 +61,7 @@ pub fn commands() -> Vec<Command> {
             shared: Some(shared()),
             tail: chunks(1),
         })),
+        Command::Backup(Box::new(BackupCommand::SetRestore(Some(UnfinishedRestore { backup: "n".to_owned() })))),
     ]
 }
 
@@ -73,6 +75,7 @@ pub fn queries() -> Vec<Query> {
         Query::Garbage(GarbageQuery::Due { before_ms: 5, limit: 1000 }),
         Query::SpaceUsage,
         Query::Shareable { manifest: MANIFEST, range: 1..10 },
+        Query::UnfinishedRestore,
     ]
 }
 
@@ -93,5 +96,6 @@ pub fn answers() -> Vec<Answer> {
         Answer::Garbage(Box::new(garbage)),
         Answer::SpaceUsage(Box::new(usage)),
         Answer::Shareable(Some(Box::new(shareable))),
+        Answer::UnfinishedRestore(Some(UnfinishedRestore { backup: "n".to_owned() })),
     ]
 }

@@ -44,12 +44,14 @@ async fn status(Cluster(client): Cluster) -> JsonReply<Backups> {
         time: iso_8601(last.time_ms),
         lost_chunks: last.lost_chunks,
     });
+    let restoring = backup::unfinished_restore(&client).await?.map(|restore| restore.backup);
     let backup::Overview { status, destinations } = overview;
     Ok(Json(Backups {
         running: !status.holds.is_empty(),
         last_completed: status.last_completed.map(|last| Completed { name: last.name, time: iso_8601(last.time_ms) }),
         last_partial,
         destinations: destinations.iter().map(|destination| hex::encode(destination.location)).collect(),
+        restoring,
     }))
 }
 
@@ -83,6 +85,7 @@ async fn end(Cluster(client): Cluster, Path([id]): Path<1>, Query(query): Query)
 async fn begin(gateway: Gateway, pass: Pass, mut request: Request) -> JsonReply<Session> {
     let keys = sealed_keys(&gateway.settings().keyring, &request.read_document(&gateway).await?)?;
     let client = gateway.client(pass);
+    super::restore::cluster::ensure_finished(client).await?;
     let session = backup::begin(client).await.map_err(refusal)?;
     let id = format!("{:016x}", session.id);
     tracing::info!(session = id, "backup session started");

@@ -47,7 +47,14 @@ pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &
              good, see \"Data is unavailable\" in the runbooks.",
         );
     }
-    if examined.lost > 0 {
+    if let Ok(Some(restore)) = &seen.restore {
+        findings.add(
+            Health::Degraded,
+            "restore-unfinished",
+            format!("The restore of backup {} has not finished, so some objects cannot be read.", restore.backup),
+            "Once all nodes have joined, run `cairn restore REPOSITORY --chunks`, unless it is running.",
+        );
+    } else if examined.lost > 0 {
         findings.add(
             Health::Degraded,
             "data-lost",

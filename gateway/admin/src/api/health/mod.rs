@@ -26,9 +26,10 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::space::Measurement;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_sse::key_check;
-use cairn_storage_api::client::{Client, backup};
+use cairn_storage_api::client::{Client, ServiceError, backup};
 use cairn_storage_api::cluster::diagnosis::{Problem, task_problem};
 use cairn_storage_api::cluster::report::NodeReport;
+use cairn_storage_api::meta::backup::UnfinishedRestore;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::GroupStatistics;
 use cairn_storage_api::status::{DiskCondition, DiskNews, Overview};
@@ -72,6 +73,7 @@ pub(super) struct Observation {
     events: Vec<EventQueue>,
     replication: Vec<ReplicationQueue>,
     backup: Option<Backup>,
+    restore: Result<Option<UnfinishedRestore>, ServiceError>,
     deleted_buckets: Option<DeletedTotals>,
     /// `None` in the periodic report for the metrics, which must cause no scans.
     space: Option<Measurement>,
@@ -146,8 +148,15 @@ pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
         Some((group.id, timeout(GROUP_TIMEOUT, client.read(group.id, queries::Statistics {})).await.ok()?.ok()?))
     }));
     let newest = timeout(GROUP_TIMEOUT, client.read(ROOT_GROUP, queries::Map {}));
-    let (statistics, newest, reports, conditions, physical_bytes) =
-        tokio::join!(statistics, newest, client.reports(), conditions(client, &map), physical_bytes(client, &map));
+    let restore = timeout(GROUP_TIMEOUT, backup::unfinished_restore(client));
+    let (statistics, newest, restore, reports, conditions, physical_bytes) = tokio::join!(
+        statistics,
+        newest,
+        restore,
+        client.reports(),
+        conditions(client, &map),
+        physical_bytes(client, &map)
+    );
     let statistics: HashMap<_, _> = statistics.into_iter().flatten().collect();
     // By now the nodes may have detected which node failed.
     let overview =
@@ -160,6 +169,7 @@ pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
         conditions,
         physical_bytes,
         newest_epoch,
+        restore: restore.unwrap_or(Err(ServiceError::Unavailable)),
         level,
         ..Observation::of(overview)
     })
@@ -192,6 +202,7 @@ impl Observation {
             events: Vec::new(),
             replication: Vec::new(),
             backup: None,
+            restore: Ok(None),
             deleted_buckets: None,
             space: None,
         }

@@ -84,6 +84,9 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
     if seen.has_unchecked_keys && findings.health() == Health::Healthy {
         findings.add(Health::Degraded, "checking", "Checking the buckets' encryption keys.", "No action needed.");
     }
+    if seen.restore.is_err() && findings.health() == Health::Healthy {
+        findings.add(Health::Degraded, "checking", "The root group is slow to respond.", "Run `cairn status` again.");
+    }
     memory::add_problems(&mut findings, &seen.shortages);
     add_replication_problems(&mut findings, seen);
     let analysis = Analysis::new(facts, seen.level, seen.backup.is_some_and(|backup| backup.running));
@@ -98,6 +101,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
     let condition = match () {
         () if is_metadata_down => Condition::MetadataUnavailable,
         () if findings.has("data-unavailable") => Condition::DataUnavailable,
+        () if findings.has("restore-unfinished") => Condition::Restoring,
         () if findings.has("data-lost") => Condition::DataLost,
         () if map.lacks_second_node() || seen.lacks_space_for_writes(map) => Condition::WritesFail,
         () if reached.unknown.is_some() || findings.has("data-unchecked") => Condition::ToleranceUnknown,

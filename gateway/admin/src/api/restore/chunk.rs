@@ -5,6 +5,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::body::body_read_error;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
+use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::Command;
 use cairn_storage_base::types::{ChunkId, GroupId};
 use futures::TryStreamExt;
@@ -13,12 +14,8 @@ use http::header;
 /// Stores the request body as the chunk with this hash. The signature covers the hash, and so the body.
 pub async fn put(gateway: &Gateway, pass: Pass, request: Request, group: &str, hash: &str) -> Result<(), S3Error> {
     let client = gateway.client(pass);
-    let exists = |group: &GroupId| client.map().metadata_groups().any(|other| other == *group);
-    let group = group.parse().ok().map(GroupId).filter(exists);
-    let group = group.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The cluster has no such metadata group."))?;
-    let mut id = ChunkId { group, hash: [0; 32] };
-    hex::decode_to_slice(hash, &mut id.hash)
-        .map_err(|_| S3Error::with(Code::InvalidArgument, "A chunk's hash is 64 hexadecimal digits."))?;
+    let group = parse_group(client, group)?;
+    let id = ChunkId { group, hash: parse_hash(hash)? };
     let len = request.headers.get(header::CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse().ok());
     let len = len.ok_or(Code::MissingContentLength)?;
     let bytes = request.body.into_body().into_data_stream().map_err(|error| body_read_error(&error));
@@ -27,4 +24,15 @@ pub async fn put(gateway: &Gateway, pass: Pass, request: Request, group: &str, h
         client.submit(group, repair).await?.map_err(unexpected_rejection)?;
     }
     Ok(())
+}
+
+pub(super) fn parse_group(client: &Client, text: &str) -> Result<GroupId, S3Error> {
+    let exists = |group: &GroupId| client.map().metadata_groups().any(|other| other == *group);
+    let group = text.parse().ok().map(GroupId).filter(exists);
+    group.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The cluster has no such metadata group."))
+}
+
+pub(super) fn parse_hash(text: &str) -> Result<[u8; 32], S3Error> {
+    let invalid = |_| S3Error::with(Code::InvalidArgument, "A chunk's hash is 64 hexadecimal digits.");
+    hex::FromHex::from_hex(text).map_err(invalid)
 }

@@ -4,6 +4,7 @@
 
 mod begin;
 mod chunk;
+pub mod cluster;
 pub mod key;
 pub mod offline;
 mod steps;
@@ -17,7 +18,7 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::Routes;
-use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::extract::{Cluster, Path, Query};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::Level;
 use serde::de::DeserializeOwned;
@@ -28,6 +29,8 @@ use crate::response::json_response;
 pub(super) fn routes() -> Routes {
     Routes::default()
         .bind(ROUTES.restore_chunk, put_chunk)
+        .bind(ROUTES.check_restore, check_chunks)
+        .bind(ROUTES.end_restore, end)
         .bind(ROUTES.restore_key, agree_on_key)
         .bind(ROUTES.begin_restore, begin_bucket)
         .bind(ROUTES.restore_step, apply_step)
@@ -44,6 +47,15 @@ async fn require_level(gateway: Gateway, request: axum::extract::Request, next: 
 async fn put_chunk(gateway: Gateway, pass: Pass, Path([group, hash]): Path<2>, request: Request) -> Reply {
     chunk::put(&gateway, pass, request, &group, &hash).await?;
     Ok(json_response(Empty {}))
+}
+
+async fn check_chunks(Cluster(client): Cluster, Path([group]): Path<1>, Query(query): Query) -> Reply {
+    let group = chunk::parse_group(&client, &group)?;
+    cluster::check_chunks(&client, group, query.get("after"), query.has("repair")).await.map(json_response)
+}
+
+async fn end(Cluster(client): Cluster) -> Reply {
+    cluster::end_restore(&client).await.map(|()| json_response(Empty {}))
 }
 
 async fn agree_on_key(_: Pass, gateway: Gateway, mut request: Request) -> Reply {

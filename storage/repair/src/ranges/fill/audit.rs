@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use cairn_storage_api::client::Client;
+use cairn_storage_api::client::{Client, backup};
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::types::{ChunkId, ClusterMap, GroupId};
 use cairn_storage_erasure::locate::{Search, locate};
@@ -68,6 +68,10 @@ impl<'a> Audit<'a> {
             }
             let mut located = located.into_iter();
             wanted.retain(|_| located.next().is_none_or(|located| located.readable_forms().is_empty()));
+        }
+        // Repair has no source for the chunks that a restore has yet to store, and the restore ends with its own audit.
+        if !wanted.is_empty() && backup::unfinished_restore(self.client).await.map_err(failed)?.is_some() {
+            return Ok(None);
         }
         let needed = self.client.needed(group, wanted.iter().map(|(_, hash)| *hash).collect()).await.map_err(failed)?;
         Ok(Some(wanted.into_iter().zip(needed).filter_map(|(chunk, is_needed)| is_needed.then_some(chunk)).collect()))

@@ -1,0 +1,119 @@
+//! `cairn restore --chunks`: stores the chunks of a running cluster that was formed with `--metadata-only`.
+//!
+//! The root group records the unfinished restore. Meanwhile the cluster is degraded, refuses backups, and does not
+//! queue absent chunks for repair. The record is removed only after a check of all chunks has found each one complete
+//! or has queued it for repair, which keeps the cluster degraded in turn.
+
+use anyhow::{Context, Result, ensure};
+use bytesize::ByteSize;
+use cairn_cli_backup::contents::Damage;
+use cairn_cli_backup::repository::Repository;
+use cairn_cli_common::confirm::count;
+use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::{errln, json::show, outln};
+use cairn_gateway_admin_types::routes;
+use cairn_gateway_admin_types::status::Status;
+use cairn_storage::types::Form;
+use serde_json::json;
+
+use super::chunks::{Target, Totals};
+use super::report_losses;
+use crate::api;
+use crate::arguments::Restore;
+
+pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()> {
+    let endpoint = &arguments.endpoint;
+    let backup = awaited_backup(endpoint).await?;
+    ensure!(
+        arguments.backup.is_some() || repository.names().await?.contains(&backup),
+        "the cluster awaits the chunks of backup {backup}, which is not in {repository}; to take them from there \
+         anyway, name one of its backups with --backup"
+    );
+    let index = repository.select(Some(arguments.backup.as_deref().unwrap_or(&backup))).await?;
+    if index.name != backup {
+        errln!(
+            "warning: the cluster keeps the objects of backup {backup}; only their chunks are sought in {repository}"
+        );
+    }
+    let status = endpoint.call(routes::status()).await?;
+    let groups = api::metadata_groups(endpoint, &status)?;
+    ensure_fits(&status, index.chunk_bytes, &endpoint.flags())?;
+
+    let (workers, mut damage) = (arguments.workers(status.disks.len()), Damage::default());
+    let Totals { complete, stored, bytes } =
+        Box::pin(Target::Remote(endpoint).fill(&groups, (repository, &index), workers, &mut damage)).await?;
+    report_losses(repository, &index, &damage, arguments.allow_missing).await?;
+    let lost = Target::Remote(endpoint).end(&groups, damage.is_empty()).await?;
+    let report =
+        json!({ "backup": backup, "chunks": complete, "restored": stored, "bytes": bytes, "lost_chunks": lost });
+    show(endpoint, &report, || {
+        outln!("Restored {} ({}) of backup {backup}.", count(stored, "chunk"), ByteSize(bytes));
+        match lost {
+            0 => outln!("All {complete} chunks are on their disks."),
+            lost => outln!("The restore is partial: it lacks {}.", count(lost, "chunk")),
+        }
+    });
+    Ok(())
+}
+
+/// Ends the restore without a repository. Deletes nothing, so `--damaged` can still supply the chunks.
+pub async fn abandon(endpoint: &Endpoint) -> Result<()> {
+    let backup = awaited_backup(endpoint).await?;
+    let groups = api::metadata_groups(endpoint, &endpoint.call(routes::status()).await?)?;
+    let lost = Target::Remote(endpoint).end(&groups, false).await?;
+    show(endpoint, &json!({ "backup": backup, "lost_chunks": lost }), || {
+        outln!("Abandoned the restore of backup {backup}, with {} missing.", count(lost, "chunk"));
+        outln!("`cairn fsck{}` names their objects. Delete those, or heal them with --damaged.", endpoint.flags());
+    });
+    Ok(())
+}
+
+async fn awaited_backup(endpoint: &Endpoint) -> Result<String> {
+    endpoint.call(routes::backups()).await?.restoring.with_context(|| {
+        format!(
+            "the cluster at {} awaits no chunks: its restore has ended, or it was not formed with --metadata-only; to \
+             put back lost chunks, use --damaged",
+            endpoint.endpoint
+        )
+    })
+}
+
+/// Refuses a cluster that evidently lacks some of its nodes, or its redundancy setting.
+fn ensure_fits(status: &Status, chunk_bytes: u64, flags: &str) -> Result<()> {
+    let advice = format!("add nodes, or change the scheme with `cairn config set redundancy SCHEME{flags}`");
+    let redundancy = &status.redundancy;
+    ensure!(
+        *redundancy == status.redundancy_in_effect,
+        "the cluster has too few disks for {redundancy} so far; {advice}"
+    );
+    let (stored, data) = match redundancy.parse() {
+        Ok(Form::Shards(scheme)) => (scheme.width() as u64, scheme.data() as u64),
+        _ => (status.copies, 1),
+    };
+    // Objects may have been deleted to make the rest fit.
+    let needed = chunk_bytes.min(status.space.logical_bytes.unwrap_or(u64::MAX)).saturating_mul(stored) / data;
+    let capacity = status.disks.iter().map(|disk| disk.capacity.unwrap_or(u64::MAX)).fold(0, u64::saturating_add);
+    let (needed, capacity) = (ByteSize(needed), ByteSize(capacity));
+    ensure!(needed <= capacity, "the chunks need {needed} as {redundancy}, and the disks hold {capacity}; {advice}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_gateway_admin_types::status::Disk;
+
+    use super::*;
+
+    #[test]
+    fn the_disks_must_hold_the_remaining_objects_with_their_redundancy() {
+        let fits = |redundancy: &str, chunk_bytes, logical_bytes| {
+            let disks = vec![Disk { capacity: Some(100), ..Disk::default() }; 6];
+            let (redundancy, redundancy_in_effect) = (redundancy.to_owned(), redundancy.to_owned());
+            let mut status = Status { copies: 3, redundancy, redundancy_in_effect, disks, ..Status::default() };
+            status.space.logical_bytes = logical_bytes;
+            ensure_fits(&status, chunk_bytes, "").is_ok()
+        };
+        assert!(fits("4+2", 400, None) && !fits("4+2", 401, None));
+        assert!(fits("copies", 400, Some(200)) && !fits("copies", 400, Some(201)));
+    }
+}
