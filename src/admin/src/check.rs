@@ -1,33 +1,15 @@
 //! Commands that inspect chunks: `cairn explain`, `cairn fsck` and `cairn scrub`.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use bytesize::ByteSize;
-use cairn_cli_common::endpoint::{Endpoint, is_response_timeout};
+use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{errln, json::show, terminal::print};
-use cairn_gateway_admin_types::call::Call;
-use cairn_gateway_admin_types::chunks::{self, Check, Finding, FindingKind, Placement};
+use cairn_gateway_admin_types::chunks::{self, Placement};
 use cairn_gateway_admin_types::routes;
 use clap::Subcommand;
 use futures::future::BoxFuture;
-use indicatif::{ProgressBar, ProgressStyle};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
-/// Number of progress bar steps that the check of one metadata group or one disk takes up.
-const STEPS: u64 = 1000;
-/// Maximum number of findings to print. All findings are counted.
-const SHOWN: usize = 100;
-/// Number of lost chunks whose objects are looked up in one batch. Each batch scans all objects.
-const CHUNKS_PER_BATCH: usize = 10_000;
-/// Total retries per run, one second apart, for disks that the gateway cannot reach. A gateway that has just started
-/// does not know yet which disks are up.
-const UNREACHABLE_RETRIES: u32 = 3;
-/// Maximum attempts to fetch a page of `fsck` results. Failures are retried because a leader election may cause them.
-const ATTEMPTS: usize = 5;
+pub use crate::fsck::fsck;
 
 #[derive(Debug, Subcommand)]
 pub enum Explain {
@@ -203,235 +185,11 @@ async fn scrub_unboxed(command: Scrub) -> Result<()> {
     Ok(())
 }
 
-/// Accumulated results of an `fsck` run.
-#[derive(Default, Serialize)]
-struct FsckResults {
-    chunks: u64,
-    copies: u64,
-    unreachable_copies: u64,
-    garbage_chunks: u64,
-    garbage_bytes: u64,
-    misplaced: u64,
-    findings: Vec<Finding>,
-    /// Objects found so far that reference a lost chunk.
-    damaged: Vec<String>,
-    /// Whether more objects may be damaged than `damaged` lists, because a metadata group reached its limit of objects
-    /// reported for one chunk.
-    #[serde(rename = "damaged_unnamed")]
-    unnamed: bool,
-}
-
-impl FsckResults {
-    fn add(&mut self, page: Check, is_group: bool) {
-        *if is_group { &mut self.chunks } else { &mut self.copies } += page.checked.unwrap_or(0);
-        self.unreachable_copies += page.unreachable_copies.unwrap_or(0);
-        self.garbage_chunks += page.garbage_chunks.unwrap_or(0);
-        self.garbage_bytes += page.garbage_bytes.unwrap_or(0);
-        self.misplaced += page.misplaced.unwrap_or(0);
-        self.findings.extend(page.findings);
-        self.damaged.extend(page.damaged.into_iter().flatten());
-    }
-
-    fn count(&self, kinds: &[FindingKind]) -> usize {
-        self.findings.iter().filter(|finding| kinds.contains(&finding.problem)).count()
-    }
-
-    fn is_clean(&self) -> bool {
-        self.findings.is_empty() && self.unreachable_copies == 0
-    }
-
-    fn json(&self) -> Value {
-        let mut report = json!(self);
-        report["clean"] = self.is_clean().into();
-        report
-    }
-
-    fn render(&self, repair: bool) -> String {
-        let mut out = String::new();
-        for finding in self.findings.iter().take(SHOWN) {
-            out += &format!("{}: {} ({})\n", finding.problem, finding.chunk, finding.disks.join(", "));
-        }
-        if self.findings.len() > SHOWN {
-            out += &format!("and {} more\n", self.findings.len() - SHOWN);
-        }
-        for object in self.damaged.iter().take(SHOWN) {
-            out += &format!("damaged: {object}\n");
-        }
-        if self.damaged.len() > SHOWN {
-            out += &format!("and {} more objects; use `--json` to list all\n", self.damaged.len() - SHOWN);
-        }
-        if self.unnamed {
-            out += "More objects may be damaged than could be listed.\n";
-        }
-        let mut problems: BTreeMap<&str, u64> = BTreeMap::new();
-        for finding in &self.findings {
-            *problems.entry(finding.problem.name()).or_default() += 1;
-        }
-        out += &format!("{} chunks are referenced, {} chunk copies are on the disks.\n", self.chunks, self.copies);
-        let garbage = ByteSize(self.garbage_bytes);
-        out += &format!("{} chunk copies ({garbage} in total) await garbage collection, ", self.garbage_chunks);
-        out += &format!("{} are moving to other disks.\n", self.misplaced);
-        if self.unreachable_copies > 0 {
-            out += &format!("{} copies could not be checked: their disks are down.\n", self.unreachable_copies);
-        }
-        for (problem, count) in problems {
-            out += &format!("{count} {problem}\n");
-        }
-        let lost = self.count(&[FindingKind::Lost]);
-        if lost > 0 {
-            out += "Lost chunks cannot be repaired: restore the damaged objects from a backup, or delete them.\n";
-        }
-        let of_metadata = self.count(&[FindingKind::DamagedMetadata, FindingKind::UncheckedMetadata]);
-        if self.count(&[FindingKind::DamagedMetadata]) > 0 {
-            out += "Damaged metadata is repaired from other disks automatically; `cairn status` shows what prevents that.\n";
-        }
-        let of_absent_disks = self.count(&[FindingKind::Unreachable, FindingKind::DiskDown]);
-        if of_absent_disks > 0 {
-            out += "Bring back the disks that are down; `cairn status` names them.\n";
-        }
-        match (self.findings.len() == lost + of_metadata + of_absent_disks, repair) {
-            (true, _) if self.is_clean() => out += "Clean.\n",
-            (true, _) => {}
-            (false, true) => {
-                out += "Repairable chunks are queued for repair; `cairn status` shows how many are left.\n"
-            }
-            (false, false) => {
-                out += "Run `cairn fsck --repair` to rebuild missing and corrupt chunk copies from intact ones.\n"
-            }
-        }
-        out
-    }
-}
-
-/// Checks metadata and chunks against each other. Returns the exit status: 0 if the cluster is clean, 1 if problems
-/// were found, and 2 if the check could not run.
-#[inline(never)]
-pub fn fsck(verify: bool, repair: bool, endpoint: &Endpoint) -> BoxFuture<'_, u8> {
-    Box::pin(fsck_unboxed(verify, repair, endpoint))
-}
-
-async fn fsck_unboxed(verify: bool, repair: bool, endpoint: &Endpoint) -> u8 {
-    match check_all(verify, repair, endpoint).await {
-        Ok(found) => {
-            show(endpoint, &found.json(), || endpoint.print_report(&found.render(repair)));
-            u8::from(!found.is_clean())
-        }
-        Err(error) => {
-            errln!("cairn: {error:#}");
-            2
-        }
-    }
-}
-
-async fn check_all(verify: bool, repair: bool, endpoint: &Endpoint) -> Result<FsckResults> {
-    let mut retries_left = UNREACHABLE_RETRIES;
-    let mut status = endpoint.call(routes::status()).await?;
-    while status.disks.iter().any(|disk| !disk.up) && wait(&mut retries_left).await {
-        status = endpoint.call(routes::status()).await?;
-    }
-    let groups = status.groups.iter().filter(|group| group.group > 0);
-    let mut parts: Vec<(&str, String)> = groups.map(|group| ("groups", group.group.to_string())).collect();
-    ensure!(!parts.is_empty(), "the cluster reports no metadata groups; see `cairn status`");
-    let mut found = FsckResults::default();
-    for disk in status.disks {
-        if disk.up {
-            // Check metadata first, because the other checks read it. A gateway that reports no cluster level is too
-            // old to have this check.
-            if status.level > 0 {
-                parts.insert(0, ("metadata", disk.id.clone()));
-            }
-            parts.push(("disks", disk.id));
-        } else {
-            found.findings.push(Finding::on_disk(FindingKind::DiskDown, "all", disk.id));
-        }
-    }
-
-    let bar = ProgressBar::new(parts.len() as u64 * STEPS);
-    if let Ok(style) = ProgressStyle::with_template("{msg:<40} [{bar:30}] {percent:>3}%  {eta} left") {
-        bar.set_style(style.progress_chars("#>."));
-    }
-    for (number, (kind, id)) in parts.iter().enumerate() {
-        let (part, mut after) = (format!("{kind}/{id}"), None::<String>);
-        bar.set_message(part.clone());
-        loop {
-            let call = || {
-                let call = match *kind {
-                    "groups" => routes::fsck_group(id).flag("verify", verify).flag("repair", repair),
-                    "metadata" => routes::fsck_metadata(id).flag("verify", verify),
-                    _ => routes::fsck_disk(id),
-                };
-                call.with_some("after", after.as_ref())
-            };
-            let mut response = match page(endpoint, call()).await {
-                // The metadata damage may have caused this error, and must still be reported.
-                Err(error) if found.count(&[FindingKind::DamagedMetadata]) > 0 => {
-                    Check { findings: vec![Finding::on_disk(FindingKind::Unchecked, &part, error)], ..Check::default() }
-                }
-                response => response?,
-            };
-            while response.unreachable_copies > Some(0) && wait(&mut retries_left).await {
-                response = page(endpoint, call()).await?;
-            }
-            bar.set_position(number as u64 * STEPS + (response.position.unwrap_or(1.0) * STEPS as f64) as u64);
-            after = response.next.take();
-            found.add(response, *kind == "groups");
-            if after.is_none() {
-                break;
-            }
-        }
-    }
-    let lost = found.findings.iter().filter(|finding| finding.problem == FindingKind::Lost);
-    let lost: Vec<String> = lost.map(|finding| finding.chunk.clone()).collect();
-    let mut batches: Vec<&[String]> = lost.chunks(CHUNKS_PER_BATCH).collect();
-    while let Some(batch) = batches.pop() {
-        bar.set_message("finding damaged objects");
-        let first = || routes::fsck_objects(&batch.to_vec());
-        let mut call = first();
-        loop {
-            let page = page(endpoint, call).await?;
-            found.damaged.extend(page.objects);
-            if page.more && batch.len() > 1 {
-                let (left, right) = batch.split_at(batch.len() / 2);
-                batches.extend([left, right]);
-                break;
-            }
-            found.unnamed |= page.more;
-            let Some(next) = page.next else { break };
-            call =
-                first().with("bucket", next.bucket).with_some("after", next.after).with_some("version", next.version);
-        }
-    }
-    found.damaged.sort();
-    found.damaged.dedup();
-    bar.finish_and_clear();
-    Ok(found)
-}
-
-/// Uses up one retry: waits one second and returns true. Returns false at once if no retry is left.
-async fn wait(retries_left: &mut u32) -> bool {
-    let may_retry = *retries_left > 0;
-    if may_retry {
-        *retries_left -= 1;
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    may_retry
-}
-
-async fn page<R: DeserializeOwned>(endpoint: &Endpoint, call: Call<R>) -> Result<R> {
-    let mut attempt = 1;
-    loop {
-        match endpoint.call_long(call.request.clone().into()).await {
-            Err(error) if attempt < ATTEMPTS && !is_response_timeout(&error) => {
-                tokio::time::sleep(Duration::from_secs(1)).await
-            }
-            response => return response,
-        }
-        attempt += 1;
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde::de::DeserializeOwned;
+    use serde_json::{Value, json};
+
     use super::*;
 
     fn parsed<T: DeserializeOwned>(json: Value) -> T {
@@ -475,30 +233,5 @@ mod tests {
         for part in ["coded 4+2", "shard 5 of 4+2 on disk d", "disk e of node 7 (another form", "without redundancy"] {
             assert!(shown.contains(part), "{part} is not in\n{shown}");
         }
-    }
-
-    #[test]
-    fn fsck_is_clean_only_if_every_copy_was_checked_and_intact() {
-        let mut found = FsckResults::default();
-        found.add(parsed(json!({"checked": 5, "unreachable_copies": 0, "findings": []})), true);
-        found.add(
-            parsed(json!({"checked": 15, "garbage_chunks": 2, "garbage_bytes": 10, "misplaced": 0, "findings": []})),
-            false,
-        );
-        assert!(found.is_clean() && found.render(false).contains("Clean."));
-        assert_eq!((found.chunks, found.copies), (5, 15));
-        found.add(parsed(json!({"checked": 5, "unreachable_copies": 1, "findings": []})), true);
-        assert!(!found.is_clean() && found.render(false).contains("1 copies could not be checked"));
-        found.add(
-            parsed(json!({"checked": 1, "findings": [{"problem": "lost", "chunk": "c", "disks": ["d missing"]}]})),
-            true,
-        );
-        assert!(found.render(false).contains("lost: c (d missing)") && found.render(true).contains("restore"));
-        assert!(!found.render(true).contains("queued"));
-        found.add(parsed(json!({"findings": [{"problem": "corrupt", "chunk": "e", "disks": ["d corrupt"]}]})), true);
-        assert!(found.render(true).contains("queued"));
-        assert!(!found.render(false).contains("More objects"));
-        found.unnamed = true;
-        assert!(found.render(false).contains("More objects") && found.json()["damaged_unnamed"] == true);
     }
 }

@@ -6,6 +6,7 @@ pub mod check;
 pub mod cluster;
 pub mod declare;
 pub mod fault;
+mod fsck;
 pub mod gc;
 pub mod grants;
 pub mod history;

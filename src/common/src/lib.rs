@@ -6,6 +6,7 @@ pub mod alias;
 pub mod confirm;
 pub mod endpoint;
 pub mod error;
+pub mod fsck;
 pub mod image;
 pub mod json;
 pub mod log_output;

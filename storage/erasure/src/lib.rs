@@ -6,3 +6,4 @@ mod codec;
 pub mod locate;
 mod parts;
 pub mod stripe;
+pub mod verify;

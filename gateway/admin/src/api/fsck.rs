@@ -10,6 +10,7 @@ use cairn_gateway_protocol::params::Params;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::{Listed, MetadataCheck};
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::placement;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, GroupId, ROOT_GROUP};
 
@@ -18,6 +19,8 @@ use super::copies::{self, Copies, Piece};
 /// Chunks per page, without and with `verify`.
 const PAGE: u32 = 1000;
 const PAGE_TO_READ: u32 = 32;
+/// With `verify` and `until`, a page shares its disks with other pages, and must still finish within a proxy's timeout.
+const SLICE_PAGE_TO_READ: u32 = 8;
 /// The delay before a chunk with a missing copy is checked again, because the copy may still have been on its way.
 const RECHECK_DELAY: Duration = Duration::from_secs(3);
 
@@ -38,29 +41,29 @@ impl CheckOptions {
 ///
 /// # Errors
 /// `InvalidArgument`, or the group does not respond. An unreachable disk is reported in the response instead.
-pub async fn group(client: &Client, group: &str, after: Option<&str>, options: CheckOptions) -> Result<Check, S3Error> {
+pub async fn group(client: &Client, group: &str, query: &Params) -> Result<Check, S3Error> {
     let group =
         GroupId(group.parse().map_err(|_| invalid_argument("The Raft group ID is not valid: it must be a number."))?);
-    let after = match after {
-        None => None,
-        Some(text) => {
-            let mut hash = [0; 32];
-            hex::decode_to_slice(text, &mut hash)
-                .map_err(|_| invalid_argument("The after parameter is not a valid chunk hash."))?;
-            Some(hash)
-        }
+    let hash = |name: &str| {
+        let parsed = query.get(name).map(<[u8; 32] as hex::FromHex>::from_hex).transpose();
+        parsed.map_err(|_| invalid_argument(format!("The {name} parameter is not a valid chunk hash.")))
     };
-    let limit = if options.verify { PAGE_TO_READ } else { PAGE };
+    let (after, until, options) = (hash("after")?, hash("until")?, CheckOptions::of(query));
+    let limit = if options.verify { until.map_or(PAGE_TO_READ, |_| SLICE_PAGE_TO_READ) } else { PAGE };
     if group == ROOT_GROUP {
         return Err(invalid_argument("This Raft group holds no buckets, so it has no chunks to check."));
     }
-    let hashes = client.read(group, queries::References { after, limit }).await?;
+    let mut hashes = client.read(group, queries::References { after, limit }).await?;
+    hashes.retain(|hash| until.is_none_or(|until| *hash <= until));
     let ids: Vec<ChunkId> = hashes.iter().map(|hash| ChunkId { group, hash: *hash }).collect();
-    let looked = copies::locate(client, &client.map(), &ids, options.verify).await;
+    let looked = Priority::Low.scope(copies::locate(client, &client.map(), &ids, options.verify)).await;
     let unreachable =
         looked.iter().flat_map(|copies| &copies.assigned).filter(|piece| piece.state == PieceState::Unreachable);
     let unreachable = unreachable.count();
     let mut bad: Vec<Copies> = looked.into_iter().filter(|copies| problem(copies).is_some()).collect();
+    if bad.iter().any(|copies| !copies.is_recoverable()) {
+        super::restore::cluster::ensure_finished(client).await?;
+    }
     if !bad.is_empty() {
         bad = recheck(client, group, bad).await?;
     }

@@ -9,14 +9,13 @@ use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_base::placement;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Form};
-use futures::{StreamExt, stream};
+use cairn_storage_erasure::verify::verify_pieces;
+use futures::future::join_all;
 
 #[cfg(test)]
 pub use self::state::tests::found;
 pub use self::state::{Copies, Piece};
 
-/// The number of pieces read concurrently.
-const READS_AT_A_TIME: usize = 8;
 /// The most pieces that one call asks a disk about.
 const PIECES_PER_CALL: usize = 2000;
 /// The most pieces, on all disks together, that one step of a search of every disk asks about.
@@ -109,8 +108,8 @@ async fn query_copies(
     if verify {
         let is_there = |copy: &PieceState| matches!(copy, PieceState::Whole | PieceState::Corrupt);
         let there: Vec<_> = found.iter().filter(|(_, (copy, _))| is_there(copy)).map(|(place, _)| *place).collect();
-        let reads = stream::iter(there.into_iter().map(|place| async move { (place, read(client, place).await) }));
-        let read: Vec<_> = reads.buffer_unordered(READS_AT_A_TIME).collect().await;
+        let results = verify_pieces(client, there).await;
+        let read: Vec<_> = results.iter().map(|(place, result)| (*place, state_after_read(result))).collect();
         // The disks now know which blocks are bad.
         let corrupt = read.iter().filter(|(_, copy)| *copy == PieceState::Corrupt).map(|(place, _)| *place).collect();
         let masks = survey(client, corrupt).await;
@@ -144,7 +143,7 @@ async fn survey(
         states.resize(chunks.len(), (PieceState::Unreachable, None));
         chunks.into_iter().map(|chunk| (disk, chunk)).zip(states).collect::<Vec<_>>()
     });
-    futures::future::join_all(disks).await.into_iter().flatten().collect()
+    join_all(disks).await.into_iter().flatten().collect()
 }
 
 async fn survey_disk(client: &Client, disk: DiskId, chunks: &[ChunkId]) -> Option<Vec<(PieceState, Option<u128>)>> {
@@ -160,9 +159,8 @@ async fn survey_disk(client: &Client, disk: DiskId, chunks: &[ChunkId]) -> Optio
     Some(states.collect())
 }
 
-async fn read(client: &Client, (disk, chunk): (DiskId, ChunkId)) -> PieceState {
-    let Some(service) = client.repair_disk(disk) else { return PieceState::Unreachable };
-    match service.verify(chunk).await {
+fn state_after_read(result: &Result<(), DiskError>) -> PieceState {
+    match result {
         Ok(()) => PieceState::Whole,
         Err(DiskError::NotFound) => PieceState::Missing,
         Err(DiskError::Corrupt) => PieceState::Corrupt,

@@ -1,0 +1,188 @@
+//! Accumulates and renders the results of fsck.
+
+use std::collections::BTreeMap;
+
+use bytesize::ByteSize;
+use cairn_gateway_admin_types::chunks::{Check, Finding, FindingKind};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// Maximum number of findings to print. All findings are counted.
+const SHOWN: usize = 100;
+/// Maximum number of findings of one kind to keep. A replaced disk of 20 TB lacks ten million shards.
+const MAX_PER_KIND: usize = 100_000;
+/// Maximum number of lost chunks to keep. It is higher, because they are needed to name the damaged objects.
+const MAX_LOST: usize = 1_000_000;
+
+/// Accumulated results of an `fsck` run.
+#[derive(Default, Serialize)]
+pub struct FsckResults {
+    chunks: u64,
+    copies: u64,
+    unreachable_copies: u64,
+    garbage_chunks: u64,
+    garbage_bytes: u64,
+    misplaced: u64,
+    findings: Vec<Finding>,
+    /// The number of findings of each kind, including those that `findings` omits.
+    problems: BTreeMap<String, usize>,
+    /// Objects found so far that reference a lost chunk.
+    pub damaged: Vec<String>,
+    /// Whether more objects may be damaged than `damaged` lists, because the search reached a limit or did not finish.
+    #[serde(rename = "damaged_unnamed")]
+    pub unnamed: bool,
+}
+
+impl FsckResults {
+    pub fn add(&mut self, page: Check, is_group: bool) {
+        *if is_group { &mut self.chunks } else { &mut self.copies } += page.checked.unwrap_or(0);
+        self.unreachable_copies += page.unreachable_copies.unwrap_or(0);
+        self.garbage_chunks += page.garbage_chunks.unwrap_or(0);
+        self.garbage_bytes += page.garbage_bytes.unwrap_or(0);
+        self.misplaced += page.misplaced.unwrap_or(0);
+        page.findings.into_iter().for_each(|finding| self.add_finding(finding));
+        self.damaged.extend(page.damaged.into_iter().flatten());
+    }
+
+    pub fn add_finding(&mut self, finding: Finding) {
+        let is_lost = finding.problem == FindingKind::Lost;
+        let count = self.problems.entry(finding.problem.name().to_owned()).or_default();
+        *count += 1;
+        let limit = if is_lost { MAX_LOST } else { MAX_PER_KIND };
+        if *count <= limit {
+            self.findings.push(finding);
+        } else {
+            self.unnamed |= is_lost;
+        }
+    }
+
+    pub fn count(&self, kinds: &[FindingKind]) -> usize {
+        kinds.iter().filter_map(|kind| self.problems.get(kind.name())).sum()
+    }
+
+    /// Returns the lost chunks in id order, so that a batch of them concerns few groups.
+    pub fn lost_chunks(&mut self) -> Vec<String> {
+        self.sort();
+        let lost = self.findings.iter().filter(|finding| finding.problem == FindingKind::Lost);
+        lost.map(|finding| finding.chunk.clone()).collect()
+    }
+
+    /// Sorts the results, whose pages arrive in any order. Findings about whole disks or groups come first.
+    pub fn sort(&mut self) {
+        let is_of_chunk = |finding: &Finding| finding.form.is_some() || finding.problem == FindingKind::UnknownGroup;
+        self.findings.sort_by(|left, right| (is_of_chunk(left), &left.chunk).cmp(&(is_of_chunk(right), &right.chunk)));
+        self.damaged.sort();
+        self.damaged.dedup();
+    }
+
+    pub fn is_clean(&self) -> bool {
+        self.findings.is_empty() && self.unreachable_copies == 0
+    }
+
+    pub fn json(&self) -> Value {
+        let mut report = json!(self);
+        report["clean"] = self.is_clean().into();
+        report
+    }
+
+    pub fn render(&self, repair: bool) -> String {
+        let (mut out, total) = (String::new(), self.problems.values().sum::<usize>());
+        for finding in self.findings.iter().take(SHOWN) {
+            out += &format!("{}: {} ({})\n", finding.problem, finding.chunk, finding.disks.join(", "));
+        }
+        if total > SHOWN {
+            out += &format!("and {} more\n", total - SHOWN);
+        }
+        for object in self.damaged.iter().take(SHOWN) {
+            out += &format!("damaged: {object}\n");
+        }
+        if self.damaged.len() > SHOWN {
+            out += &format!("and {} more objects; use `--json` to list all\n", self.damaged.len() - SHOWN);
+        }
+        if self.unnamed {
+            out += "More objects may be damaged than could be listed.\n";
+        }
+        out += &format!("{} chunks are referenced, {} chunk copies are on the disks.\n", self.chunks, self.copies);
+        let garbage = ByteSize(self.garbage_bytes);
+        out += &format!("{} chunk copies ({garbage} in total) await garbage collection, ", self.garbage_chunks);
+        out += &format!("{} are moving to other disks.\n", self.misplaced);
+        if self.unreachable_copies > 0 {
+            out += &format!("{} copies could not be checked: their disks are down.\n", self.unreachable_copies);
+        }
+        for (problem, count) in &self.problems {
+            out += &format!("{count} {problem}\n");
+        }
+        let lost = self.count(&[FindingKind::Lost]);
+        if lost > 0 {
+            out += "Lost chunks cannot be repaired: restore the damaged objects from a backup, or delete them.\n";
+        }
+        let of_metadata = self.count(&[FindingKind::DamagedMetadata, FindingKind::UncheckedMetadata]);
+        if self.count(&[FindingKind::DamagedMetadata]) > 0 {
+            out += "Damaged metadata is repaired from other disks automatically; `cairn status` shows what prevents that.\n";
+        }
+        let of_absent_disks = self.count(&[FindingKind::Unreachable, FindingKind::DiskDown]);
+        if of_absent_disks > 0 {
+            out += "Bring back the disks that are down; `cairn status` names them.\n";
+        }
+        let unchecked = self.count(&[FindingKind::Unchecked]);
+        if unchecked > 0 {
+            out += "The check is incomplete; see `cairn status`, and run it again.\n";
+        }
+        match (total == lost + of_metadata + of_absent_disks + unchecked, repair) {
+            (true, _) if self.is_clean() => out += "Clean.\n",
+            (true, _) => {}
+            (false, true) => {
+                out += "Repairable chunks are queued for repair; `cairn status` shows how many are left.\n"
+            }
+            (false, false) => {
+                out += "Run `cairn fsck --repair` to rebuild missing and corrupt chunk copies from intact ones.\n"
+            }
+        }
+        out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(json: Value) -> Check {
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn findings_beyond_the_limit_are_counted_and_hide_no_lost_chunk() {
+        let mut found = FsckResults::default();
+        for _ in 0..MAX_PER_KIND + 5 {
+            found.add_finding(Finding::on_disk(FindingKind::Missing, "a", "d"));
+        }
+        found.add_finding(Finding::on_disk(FindingKind::Lost, "b", "d"));
+        assert_eq!((found.findings.len(), found.lost_chunks()), (MAX_PER_KIND + 1, vec!["b".to_owned()]));
+        assert!(found.render(false).contains("1 lost\n100005 missing\n"));
+    }
+
+    #[test]
+    fn fsck_is_clean_only_if_every_copy_was_checked_and_intact() {
+        let mut found = FsckResults::default();
+        found.add(parsed(json!({"checked": 5, "unreachable_copies": 0, "findings": []})), true);
+        found.add(
+            parsed(json!({"checked": 15, "garbage_chunks": 2, "garbage_bytes": 10, "misplaced": 0, "findings": []})),
+            false,
+        );
+        assert!(found.is_clean() && found.render(false).contains("Clean."));
+        assert_eq!((found.chunks, found.copies), (5, 15));
+        found.add(parsed(json!({"checked": 5, "unreachable_copies": 1, "findings": []})), true);
+        assert!(!found.is_clean() && found.render(false).contains("1 copies could not be checked"));
+        found.add(
+            parsed(json!({"checked": 1, "findings": [{"problem": "lost", "chunk": "c", "disks": ["d missing"]}]})),
+            true,
+        );
+        assert!(found.render(false).contains("lost: c (d missing)") && found.render(true).contains("restore"));
+        assert!(!found.render(true).contains("queued"));
+        found.add(parsed(json!({"findings": [{"problem": "corrupt", "chunk": "e", "disks": ["d corrupt"]}]})), true);
+        assert!(found.render(true).contains("queued"));
+        assert!(!found.render(false).contains("More objects"));
+        found.unnamed = true;
+        assert!(found.render(false).contains("More objects") && found.json()["damaged_unnamed"] == true);
+    }
+}

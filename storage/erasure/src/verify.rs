@@ -1,0 +1,42 @@
+//! Has disks read and verify their own pieces. No data leaves the nodes.
+
+use cairn_storage_api::client::{Client, DiskError};
+use cairn_storage_base::types::{ChunkId, DiskId};
+use futures::future::join_all;
+
+/// Attempts to verify a piece on a busy disk. Background reads wait in the disk's queue before they are refused.
+const BUSY_ATTEMPTS: u32 = 5;
+
+/// A piece on a disk, and the result of its verification.
+pub type Verification = ((DiskId, ChunkId), Result<(), DiskError>);
+
+/// Verifies pieces on all their disks at once, and one at a time on each, which spares a hard disk its seeks.
+pub async fn verify_pieces(client: &Client, mut pieces: Vec<(DiskId, ChunkId)>) -> Vec<Verification> {
+    pieces.sort_unstable();
+    let by_disk = pieces.chunk_by(|left, right| left.0 == right.0);
+    let disks: Vec<_> = by_disk.map(|pieces| verify_on_disk(client, pieces)).collect();
+    join_all(disks).await.into_iter().flatten().collect()
+}
+
+/// Once the disk is unavailable, its other pieces get the same error instead of waiting for a timeout each.
+async fn verify_on_disk(client: &Client, pieces: &[(DiskId, ChunkId)]) -> Vec<Verification> {
+    let (mut verified, mut result) = (Vec::with_capacity(pieces.len()), Ok(()));
+    for &(disk, id) in pieces {
+        if matches!(result, Ok(()) | Err(DiskError::NotFound | DiskError::Corrupt | DiskError::Unreadable(_))) {
+            result = verify_piece(client, disk, id).await;
+        }
+        verified.push(((disk, id), result.clone()));
+    }
+    verified
+}
+
+async fn verify_piece(client: &Client, disk: DiskId, id: ChunkId) -> Result<(), DiskError> {
+    let service = client.repair_disk(disk).ok_or_else(|| DiskError::Unavailable("the disk is down".to_owned()))?;
+    for _ in 0..BUSY_ATTEMPTS {
+        match service.verify(id).await {
+            Err(DiskError::Busy) => {}
+            result => return result,
+        }
+    }
+    Err(DiskError::Busy)
+}
