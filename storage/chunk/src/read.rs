@@ -16,6 +16,9 @@ use crate::segments::Segments;
 
 /// The maximum size of one disk read whose bytes are only verified, in bytes.
 const STRIDE: usize = 4 * BUFFER;
+/// The same for a full verification. Each read queues behind the clients', so with shorter ones the scrub of a large,
+/// busy disk would fall behind.
+pub const VERIFY_STRIDE: usize = 16 * BUFFER;
 
 /// Why this disk's copy of a chunk cannot be read.
 #[derive(Debug)]
@@ -137,19 +140,21 @@ pub enum Verified {
 
 /// Fully verifies a copy: its block checksums, its hash and its record's header.
 pub fn verify(segments: &Segments, id: &ChunkId, entry: &Entry) -> Result<Verified, Fault> {
-    let mut check = PieceCheck::new(id, entry.len as usize);
-    read_pieces(segments, entry, 0..entry.len, STRIDE, |piece| check.update(&piece))?;
-    if !check.passes() {
-        return Err(Fault::WrongHash);
-    }
     let file = segments.file(entry.location.segment)?;
     // Treat an unreadable header like a damaged one.
     let segment = read_segment_header(&*file).ok().flatten();
+    // The header precedes the bytes, so reading it first saves a seek.
+    let header =
+        segment.as_ref().and_then(|segment| read_record_header(&*file, &segment.salt, entry.location.offset).ok()?);
+    let mut check = PieceCheck::new(id, entry.len as usize);
+    read_pieces(segments, entry, 0..entry.len, VERIFY_STRIDE, |piece| check.update(&piece))?;
+    if !check.passes() {
+        return Err(Fault::WrongHash);
+    }
     if segment.is_none() {
         // Stop appending to this segment: the replacement record must go to one with a valid header.
         segments.retire(entry.location.segment);
     }
-    let header = segment.and_then(|segment| read_record_header(&*file, &segment.salt, entry.location.offset).ok()?);
     match header {
         Some(header) if header.id == *id && header.len == entry.len && header.checksums == entry.checksums => {
             Ok(Verified::Whole)

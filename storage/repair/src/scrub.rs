@@ -6,11 +6,12 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::Command;
 use cairn_storage_api::status::ScrubStatus;
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::types::{ChunkId, DiskId, Form, Scheme, UnixMillis, now_ms};
 use cairn_storage_base::{durable, runtime};
 use cairn_storage_chunk::{ChunkInfo, ChunkStore, DiskCursor, DiskStep};
@@ -19,19 +20,17 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::World;
+use crate::scrub_schedule::Schedule;
 
 /// The file in the disk's directory that saves the scrub's progress.
 const FILE: &str = "scrub.json";
-/// The time over which a scheduled scrub of the whole disk (a round) is spread, and the pause before the next one.
-const PERIOD: Duration = Duration::from_secs(28 * 24 * 60 * 60);
-/// The minimum read rate of a scheduled scrub, in bytes per second. It leaves bandwidth for clients.
-const MIN_RATE: f64 = 256.0 * 1024.0;
+/// How often a waiting scrub checks its schedule, which changes with the disk's contents and the wall clock.
+const SCHEDULE_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The read rate of a scrub started on request, in bytes per second. It also leaves bandwidth for clients.
 const REQUESTED_RATE: f64 = 64.0 * 1024.0 * 1024.0;
-/// How often the cursor advances between two chances to save the progress.
-const STEP: usize = 256;
 /// The bytes that an advance without a chunk, which reads at most one record header, counts against the read rate.
 const SKIP_BYTES: f64 = 4096.0;
 /// How often progress is saved.
@@ -57,6 +56,8 @@ struct Progress {
     /// The position in the current round. Releases that scrub in id order save `after` instead. Each kind ignores the
     /// other's position, and repeats the round.
     cursor: Option<DiskCursor>,
+    /// The bytes that the disk held when the round began, less those checked since. Older releases do not save it.
+    unread_bytes: Option<u64>,
     /// Number of copies checked and found corrupt in the current round, or in the last round if none is running.
     checked: u64,
     corrupt: u64,
@@ -81,8 +82,8 @@ impl Scrub {
     pub fn open(directory: &std::path::Path) -> Self {
         let path = directory.join(FILE);
         let kept = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        // A new disk's data was just written, so its first round can wait. Save the time, or restarts would postpone
-        // that round forever.
+        // A new disk's data was just written, so it counts as scrubbed. Save the time, or restarts would postpone
+        // the first round forever.
         let begun = Progress { finished_ms: Some(now_ms()), ..Progress::default() };
         let is_new = kept.is_none();
         let scrub = Self { path, progress: Mutex::new(kept.unwrap_or(begun)), asked: Notify::new(), metadata: None };
@@ -132,46 +133,39 @@ impl Scrub {
 
 /// Scrubs the disk until cancelled.
 pub async fn scrub_disk(world: Arc<dyn World>, disk: DiskId, store: Arc<ChunkStore>, scrub: Arc<Scrub>) {
-    let mut kept = Instant::now();
     let mut streak = 0;
     loop {
-        let begun = wait_for_round(&scrub).await;
-        match step(&*world, disk, &store, &scrub, begun, &mut streak).await {
-            Ok(more) => {
-                if !more || kept.elapsed() > SAVE_INTERVAL {
-                    let scrub = scrub.clone();
-                    let _ = runtime::spawn_blocking(move || scrub.save()).await;
-                    kept = Instant::now();
-                }
-            }
-            Err(error) => {
-                tracing::debug!(%disk, %error, "scrub step failed; will retry");
-                tokio::time::sleep(PAUSE).await;
-            }
+        let round = wait_for_round(&scrub, &store).await;
+        let result = Priority::Low.scope(step(&*world, disk, &store, &scrub, round, &mut streak)).await;
+        // A busy disk may end every step early, after some progress.
+        if matches!(result, Ok(_) | Err(DiskError::Busy)) {
+            let scrub = scrub.clone();
+            let _ = runtime::spawn_blocking(move || scrub.save()).await;
+        }
+        if let Err(error) = result {
+            tracing::debug!(%disk, %error, "scrub step failed; will retry");
+            tokio::time::sleep(PAUSE).await;
         }
     }
 }
 
 /// Waits until a scrub round is due or requested, and returns the round's start time.
-async fn wait_for_round(scrub: &Scrub) -> UnixMillis {
+async fn wait_for_round(scrub: &Scrub, store: &ChunkStore) -> UnixMillis {
     loop {
-        let rest = {
-            let mut progress = scrub.progress.lock();
+        let delay = {
+            let (stored, mut progress) = (store.usage().bytes, scrub.progress.lock());
             if let Some(started) = progress.started_ms {
                 return started;
             }
-            let period = u64::try_from(PERIOD.as_millis()).unwrap_or(u64::MAX);
-            let last = progress.finished_ms.unwrap_or(0);
-            match last.saturating_add(period).saturating_sub(now_ms()) {
-                0 => {
-                    let finished_ms = progress.finished_ms;
-                    *progress = Progress { started_ms: Some(now_ms()), finished_ms, ..Progress::default() };
-                    continue;
-                }
-                rest => Duration::from_millis(rest),
+            let (finished_ms, now) = (progress.finished_ms, now_ms());
+            let delay = Schedule::new(finished_ms, now, stored).delay();
+            if delay.is_zero() {
+                *progress = Progress { started_ms: Some(now), finished_ms, ..Progress::default() };
+                return now;
             }
+            delay
         };
-        let _ = tokio::time::timeout(rest, scrub.asked.notified()).await;
+        let _ = tokio::time::timeout(delay.min(SCHEDULE_INTERVAL), scrub.asked.notified()).await;
     }
 }
 
@@ -230,7 +224,12 @@ async fn check(
     round: UnixMillis,
     streak: &mut u32,
 ) -> Result<(bool, f64), DiskError> {
-    let damage = match store.verify(id).await {
+    let result = match store.verify(id).await {
+        // A background read times out, which on a slow bad sector would stop the round at this copy forever.
+        Err(DiskError::Busy) => Priority::scope_if(None, store.verify(id)).await,
+        result => result,
+    };
+    let damage = match result {
         Ok(()) | Err(DiskError::NotFound) => None,
         Err(error @ DiskError::Corrupt) => Some(error),
         // A disk that has failed takes no new copy.
@@ -253,8 +252,8 @@ async fn check(
     Ok((is_corrupt, bytes_read))
 }
 
-/// Verifies the next chunks of the scrub that began at `round`. Returns whether more remain. `streak` counts unreadable
-/// copies in a row.
+/// Continues the scrub that began at `round` until its progress should be saved. Returns whether chunks remain.
+/// `streak` counts unreadable copies in a row.
 async fn step(
     world: &dyn World,
     disk: DiskId,
@@ -263,7 +262,8 @@ async fn step(
     round: UnixMillis,
     streak: &mut u32,
 ) -> Result<bool, DiskError> {
-    for _ in 0..STEP {
+    let save_at = Instant::now() + SAVE_INTERVAL;
+    while Instant::now() < save_at {
         let (begun, listing) = (Instant::now(), store.clone());
         let mut cursor = {
             let mut progress = scrub.progress.lock();
@@ -275,9 +275,9 @@ async fn step(
         let (next, cursor) = runtime::spawn_blocking(move || (listing.next_on_disk(&mut cursor), cursor))
             .await
             .map_err(|error| DiskError::Unavailable(error.to_string()))?;
-        let checked = match next? {
-            DiskStep::Chunk(id, info) => Some(check(world, disk, store, (id, info), round, streak).await?),
-            DiskStep::Skipped => None,
+        let (checked, len) = match next? {
+            DiskStep::Chunk(id, info) => (Some(check(world, disk, store, (id, info), round, streak).await?), info.len),
+            DiskStep::Skipped => (None, 0),
             DiskStep::Finished => {
                 finish(disk, scrub, round).await;
                 return Ok(false);
@@ -293,8 +293,11 @@ async fn step(
             progress.checked += u64::from(checked.is_some());
             progress.corrupt += u64::from(is_corrupt);
             progress.cursor = Some(cursor);
-            let slow = (store.usage().bytes as f64 / PERIOD.as_secs_f64()).max(MIN_RATE);
-            if progress.asked { REQUESTED_RATE } else { slow }
+            let stored = store.usage().bytes;
+            let unread = progress.unread_bytes.unwrap_or(stored).saturating_sub(len.into());
+            progress.unread_bytes = Some(unread);
+            let scheduled = Schedule::new(progress.finished_ms, now_ms(), stored).rate(unread);
+            if progress.asked { scheduled.max(REQUESTED_RATE) } else { scheduled }
         };
         let rest = Duration::from_secs_f64(bytes_read / rate).saturating_sub(begun.elapsed());
         let rest = if is_corrupt && *streak > MAX_STREAK { rest.max(PAUSE) } else { rest };
@@ -343,15 +346,16 @@ mod tests {
         harm(&disk);
         let scrub = Scrub::open(dir.path());
         scrub.start();
-        let (round, begun) = (wait_for_round(&scrub).await, tokio::time::Instant::now());
-        assert!(!step(&*world, disk_id(1), &store, &scrub, round, &mut 0).await.unwrap());
+        let (round, begun) = (wait_for_round(&scrub, &store).await, Instant::now());
+        let mut streak = 0;
+        while step(&*world, disk_id(1), &store, &scrub, round, &mut streak).await.unwrap() {}
         let (rested, status) = (begun.elapsed(), scrub.status(0));
         let damaged = world.cluster.damaged.lock().clone();
         assert_eq!(
             (status.started_ms, status.checked, status.corrupt),
             (None, u64::from(CHUNKS), damaged.len() as u64)
         );
-        assert_eq!(store.list(None, STEP).unwrap().len(), usize::from(CHUNKS), "nothing is dropped");
+        assert_eq!(store.list(None, 256).unwrap().len(), usize::from(CHUNKS), "nothing is dropped");
         store.close().await.unwrap();
         (damaged, rested)
     }
@@ -370,6 +374,28 @@ mod tests {
         let (damaged, rested) = scrub_after(|disk| disk.set_faults(faults)).await;
         assert_eq!(damaged.len(), usize::from(CHUNKS));
         assert!(rested >= PAUSE * (u32::from(CHUNKS) - MAX_STREAK));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_scrub_finishes_although_it_restarts_every_few_chunks() {
+        let (dir, disk, world) = (StoreDirectory::new(), SimDisk::new(1), Fake::new(1));
+        let options = Options { reserve_bytes: 0, segments: Some(Arc::new(disk)), ..Options::default() };
+        let store = ChunkStore::open(dir.path(), options).unwrap();
+        // Each takes four seconds at the minimum rate.
+        for number in 0..CHUNKS {
+            let data = Bytes::from(vec![number; 1 << 20]);
+            store.put(ChunkId::of(GroupId(1), &data), vec![data]).await.unwrap();
+        }
+        let scrub = Scrub::open(dir.path());
+        scrub.progress.lock().started_ms = Some(now_ms());
+        scrub.save();
+        for is_finished in [false, true] {
+            let run = scrub_disk(world.clone(), disk_id(1), store.clone(), Arc::new(Scrub::open(dir.path())));
+            tokio::time::timeout(SAVE_INTERVAL + PAUSE, run).await.unwrap_err();
+            let saved = Scrub::open(dir.path()).status(0);
+            assert_eq!((saved.started_ms.is_none(), saved.checked == u64::from(CHUNKS)), (is_finished, is_finished));
+        }
+        store.close().await.unwrap();
     }
 
     #[test]
