@@ -127,7 +127,8 @@ pub enum Command {
     },
     /// Check that metadata and chunks are consistent with each other.
     ///
-    /// Exits with 0 if the cluster is clean, 1 if problems were found, and 2 if the check could not run.
+    /// Exits with 0 if the cluster is clean, 1 if problems were found, and 2 if the check could not run. It waits for an
+    /// unreachable disk or gateway for as long as it has already run, up to 30 minutes.
     ///
     /// Names the damaged objects, noncurrent versions (?versionId=), parts of open uploads (?uploadId=) and past
     /// versions (?history), but not annotations. Totals count each shard as a copy. A shard is verified by its own
@@ -194,8 +195,8 @@ pub enum Command {
     },
     /// Rebuild a disk's chunk index from its segments. The disk must not be in use.
     ///
-    /// A running node does this by itself if the index is missing or damaged. An interrupted rebuild starts over. For a
-    /// large hard disk, first raise the setting `out-after`, or the cluster copies its chunks elsewhere.
+    /// A running node does this by itself if the index is missing or damaged. Only its rebuild of a missing index
+    /// resumes. For a large hard disk, first raise the setting `out-after`, or its chunks are copied elsewhere.
     RebuildIndex(RebuildIndex),
     /// Move the metadata and chunk indexes of disks to another device. The node must be stopped.
     ///

@@ -286,9 +286,9 @@ pub struct SettingArgs {
     #[serde(deserialize_with = "text")]
     pub reserve: Option<ByteSize>,
 
-    /// Maximum bytes per second that this node copies for repair and rebalancing [default: 256MiB]
+    /// Maximum bytes per second that this node copies for repair and rebalancing [default: no limit]
     ///
-    /// Must be above 0. The node copies more slowly while its disks are busy with other work.
+    /// Must be above 0. Rebuilding a shard counts its whole chunk. Set it if the network is slower than the disks.
     #[arg(long, env = "CAIRN_REPAIR_RATE", value_name = "SIZE", help_heading = section::STORAGE)]
     #[serde(deserialize_with = "text")]
     pub repair_rate: Option<ByteSize>,

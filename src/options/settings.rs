@@ -336,7 +336,7 @@ impl SettingArgs {
             },
             metadata_directories: self.metadata_dir.unwrap_or_default(),
             reserve: self.reserve.map(|size| size.as_u64()),
-            repair_rate: self.repair_rate.map_or(256 << 20, |size| size.as_u64()),
+            repair_rate: self.repair_rate.map_or(u64::MAX, |size| size.as_u64()),
             lifecycle_day: self.lifecycle_day.map_or(Duration::from_secs(86_400), Into::into),
             gc_grace: self.gc_grace.map(Into::into),
             master_keys: Source { file: self.master_key_file, command: self.master_key_command },

@@ -4,8 +4,10 @@
 //! nodes. [`workload`] runs clients meanwhile and records their [`history`], which [`linearizable`] checks.
 //! [`versions`] does the same for a bucket with versions, locks, tags and encryption.
 
+mod catch_up;
 mod check;
 pub mod clock;
+mod cold_metadata;
 mod conversion;
 mod databases;
 mod drills;
@@ -24,6 +26,7 @@ mod power;
 mod proxy;
 mod recover;
 mod repair_speed;
+mod restore_speed;
 mod rounds;
 mod segments;
 mod servers;
@@ -32,6 +35,7 @@ mod snapshots;
 mod status;
 mod transports;
 mod two_failures;
+mod verify_speed;
 mod versions;
 mod workload;
 

@@ -1,95 +1,215 @@
-//! Measures how repair affects client latency. It has no pass or fail result:
-//! `cargo test --release --workspace --test end_to_end -- --ignored --nocapture repair_speed`.
+//! Measures how fast three servers rebuild an emptied hard disk, and the clients' latency meanwhile:
+//!
+//! ```text
+//! scripts/cargo test --release --workspace --test end_to_end -- --ignored --nocapture repair_speed
+//! ```
+//!
+//! The disks are [modelled](crate::powercut::spindle), and the metadata is on the real file system. `CAIRN_SLOWDOWN=N`
+//! makes the disks N times slower, and divides the reported times by N, for machines whose cores would be the limit.
+//! `CAIRN_CASES='copies:0 4+2:16'` selects the redundancies and the numbers of clients.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::cell::Cell;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
+
 use super::Cluster;
-use crate::harness::{S3, body};
+use crate::harness::{ROOT_ACCESS_KEY, ROOT_SECRET_KEY, S3, body, eventually, free_port, segments};
+use crate::powercut::mount::Mounted;
+use crate::powercut::spindle::{BYTES_PER_SECOND, Timing};
+use crate::powercut::volume::Volume;
 
-/// The data to repair: 6,400 chunks of 64 KiB, with three copies of each across four nodes.
-const OBJECTS: u64 = 100;
-const OBJECT_LEN: usize = 4 << 20;
-const CLIENTS: u64 = 4;
-const LEN: usize = 64 << 10;
-/// A client's idle time between requests.
-const REST: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_secs(180);
+const BUCKET: &str = "repair";
+const CHUNK_LEN: u64 = 8 << 20;
+/// The bytes that a client reads or writes in one request.
+const REQUEST_LEN: u64 = 256 << 10;
 
-/// Runs PUTs and GETs from a few clients until `stop` is set. Returns the sorted latencies.
-async fn requests(s3: &S3, stop: &Arc<AtomicBool>) -> Vec<Duration> {
-    let clients = (0..CLIENTS).map(|client| {
-        let (s3, stop) = (s3.clone(), stop.clone());
-        tokio::spawn(async move {
-            let mut took = Vec::new();
-            let bytes = body(1_000_000 + client, LEN);
-            while !stop.load(Ordering::Relaxed) {
-                let begun = Instant::now();
-                if took.len() % 2 == 0 {
-                    s3.put("busy", &format!("key{client}"), bytes.clone()).await;
-                } else {
-                    assert!(s3.get("busy", &format!("key{client}")).await.is_some());
-                }
-                took.push(begun.elapsed());
-                tokio::time::sleep(REST).await;
-            }
-            took
-        })
-    });
-    let mut all: Vec<Duration> =
-        futures::future::join_all(clients).await.into_iter().flat_map(|took| took.expect("it ran")).collect();
-    all.sort_unstable();
-    all
+/// Three servers. The first disk of the first one is the one that is emptied.
+struct Rig {
+    cluster: Cluster,
+    servers: Vec<S3>,
+    disks: Vec<PathBuf>,
+    chunks: u64,
+    requests: Cell<u64>,
 }
 
-fn print(what: &str, took: &[Duration]) -> f64 {
-    let at = |part: f64| took[((took.len() - 1) as f64 * part) as usize].as_secs_f64() * 1000.0;
-    println!("{what}: {} requests, p50 {:.1} ms, p99 {:.1} ms, max {:.1} ms", took.len(), at(0.5), at(0.99), at(1.0));
-    at(0.99)
+impl Rig {
+    async fn start(has_shards: bool) -> Self {
+        let redundancy = if has_shards { "4+2" } else { "copies" };
+        // An `--rpc-` setting leaves out the test's proxies.
+        let mut cluster = Cluster::empty(&[
+            "--metadata-groups",
+            "1",
+            "--redundancy",
+            redundancy,
+            "--recent-chunks=0",
+            "--rpc-http=2",
+        ]);
+        let (mut servers, mut disks) = (Vec::new(), Vec::new());
+        for node in 0..3 {
+            let directory = cluster.directory.path().join(format!("node{node}"));
+            let (address, second) = (format!("127.0.0.1:{}", free_port()), directory.join("second"));
+            let ssd = directory.join("ssd");
+            std::fs::create_dir_all(&ssd).expect("a directory");
+            let mut arguments = vec!["--listen", &address, "--metadata-dir", ssd.to_str().expect("UTF-8")];
+            disks.push(directory.join("disk"));
+            if has_shards {
+                arguments.push(second.to_str().expect("UTF-8"));
+                disks.push(second.clone());
+            }
+            cluster.add_node_in(directory, &arguments).await;
+            servers.push(S3::new(format!("http://{address}"), ROOT_ACCESS_KEY, ROOT_SECRET_KEY));
+            if node == 0 {
+                cluster.restart_gateway().await;
+            }
+        }
+        cluster.wait_until_healthy(TIMEOUT).await;
+        cluster.restart_gateway().await;
+        servers[1].create_bucket(BUCKET).await;
+        Self { cluster, servers, disks, chunks: 0, requests: Cell::new(0) }
+    }
+
+    async fn store(&mut self, chunks: u64) {
+        for key in 0..chunks {
+            self.servers[1].put(BUCKET, &key.to_string(), body(key, CHUNK_LEN as usize)).await;
+        }
+        self.chunks = chunks;
+        self.cluster.wait_until_healthy(TIMEOUT).await;
+    }
+
+    /// Stops the first server, and deletes the chunks of its first disk.
+    async fn empty_first_disk(&mut self) {
+        self.cluster.terminate(0).await;
+        for segment in segments(&self.disks[0]) {
+            std::fs::remove_file(segment).expect("the segment is removed");
+        }
+        let identity = std::fs::read(self.disks[0].join("cairn.json")).expect("an identity");
+        let identity: serde_json::Value = serde_json::from_slice(&identity).expect("JSON");
+        let id = identity["disk"].as_str().expect("the disk's id");
+        let mut entries = std::fs::read_dir(self.disks[0].with_file_name("ssd")).expect("a directory").flatten();
+        let metadata = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(id)).expect("its metadata");
+        std::fs::remove_dir_all(metadata.path().join("index")).expect("the index is removed");
+    }
+
+    /// Returns a server's sample of a metric, or 0 if it has none or is starting.
+    async fn metric(&self, server: usize, sample: &str) -> f64 {
+        let Ok(response) = self.servers[server].send("GET", "/_cairn/metrics", "", Vec::new()).await else {
+            return 0.0;
+        };
+        let text = response.text().await.unwrap_or_default();
+        text.lines().find_map(|line| line.strip_prefix(sample)?.trim().parse().ok()).unwrap_or(0.0)
+    }
+
+    /// Waits until the first server has rebuilt `bytes`, but at most for `limit`. Returns the time and the exact amount.
+    async fn until_rebuilt(&self, bytes: f64, limit: Duration) -> (Instant, f64) {
+        let rebuilt = async || self.metric(0, "cairn_moved_bytes_total").await;
+        let deadline = Instant::now() + limit;
+        while rebuilt().await < bytes && Instant::now() < deadline {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        (Instant::now(), rebuilt().await)
+    }
+
+    /// Sends a PUT one time in four, and otherwise a GET of a range that was not read recently.
+    async fn request(&self) {
+        let number = self.requests.replace(self.requests.get() + 1);
+        let s3 = &self.servers[number as usize % 3];
+        if number.is_multiple_of(4) {
+            return s3.put(BUCKET, &format!("new{number}"), body(u64::MAX - number, REQUEST_LEN as usize)).await;
+        }
+        // A prime stride visits every range once.
+        let at = number * 1_009 * REQUEST_LEN % (self.chunks * CHUNK_LEN);
+        let (path, start) = (format!("/{BUCKET}/{}", at / CHUNK_LEN), at % CHUNK_LEN);
+        let range = format!("bytes={start}-{}", start + REQUEST_LEN - 1);
+        let response = s3.send_with("GET", &path, "", &[("range", &range)], Vec::new()).await.expect("a response");
+        assert_eq!(response.bytes().await.expect("a body").len() as u64, REQUEST_LEN);
+    }
+
+    /// Runs `clients` for as long as `work` takes. Returns its result and their sorted latencies.
+    async fn beside_clients<T>(&self, clients: usize, work: impl Future<Output = T>) -> (T, Vec<Duration>) {
+        let is_done = Cell::new(false);
+        let client = async |_| {
+            let mut latencies = Vec::new();
+            while !is_done.get() {
+                let started = Instant::now();
+                self.request().await;
+                latencies.push(started.elapsed());
+            }
+            latencies
+        };
+        let work = async { (work.await, is_done.set(true)).0 };
+        let (result, latencies) = tokio::join!(work, join_all((0..clients).map(client)));
+        let mut latencies = latencies.concat();
+        latencies.sort_unstable();
+        (result, latencies)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_the_disks_of_other_nodes_tell_repair_from_clients() {
+    const SAMPLE: &str = r#"cairn_background_disk_operations_total{priority="repair"}"#;
+    let mut rig = Rig::start(false).await;
+    rig.store(3).await;
+    let on_sources = async |rig: &Rig| rig.metric(1, SAMPLE).await + rig.metric(2, SAMPLE).await;
+    let before = on_sources(&rig).await;
+    rig.request().await;
+    rig.request().await;
+    assert!(on_sources(&rig).await <= before);
+    rig.empty_first_disk().await;
+    rig.cluster.restart(0);
+    eventually("the sources count each read", TIMEOUT, async || on_sources(&rig).await >= before + 3.0).await;
+    rig.cluster.wait_until_healthy(TIMEOUT).await;
+}
+
+async fn measure(has_shards: bool, clients: usize, slowdown: u32) {
+    let (chunks, pieces_per_chunk) = if has_shards { (192, 4) } else { (64, 1) };
+    let mut rig = Rig::start(has_shards).await;
+    let directories: Vec<_> = rig.disks.iter().map(|disk| disk.join("chunks/segments")).collect();
+    let mount = |volume, at: &PathBuf| Mounted::mount(volume, at).expect("file systems can be mounted");
+    let mut volumes: Vec<_> = directories.iter().map(|at| mount(Volume::default(), at)).collect();
+    rig.store(chunks).await;
+    let total = (chunks * CHUNK_LEN / pieces_per_chunk) as f64;
+    // Restart with empty caches.
+    rig.empty_first_disk().await;
+    rig.cluster.terminate(1).await;
+    rig.cluster.terminate(2).await;
+    volumes = volumes.into_iter().zip(&directories).map(|(volume, at)| mount(volume.unmount(), at)).collect();
+    volumes.iter().for_each(|volume| volume.set_timing(Timing::SlowedHardDisk(slowdown)));
+    rig.cluster.restart(1);
+    rig.cluster.restart(2);
+    rig.cluster.restart_gateway().await;
+    rig.cluster.restart(0);
+    let (started, _) = rig.until_rebuilt(1.0, TIMEOUT).await;
+    let limit = Duration::from_secs(12) * slowdown;
+    let rebuild =
+        async { (rig.until_rebuilt(0.15 * total, limit / 4).await, rig.until_rebuilt(0.95 * total, limit).await) };
+    let ((from, to), during) = rig.beside_clients(clients, rebuild).await;
+    let rate = (to.1 - from.1) / ((to.0 - from.0) / slowdown).as_secs_f64();
+    println!(
+        "shards {has_shards}, {clients} clients: {:.0} MB/s, {:.0}% of sequential",
+        rate / 1e6,
+        100.0 * rate / BYTES_PER_SECOND
+    );
+    println!("  disks: {:?} in {:?}", volumes.iter().map(Mounted::work).collect::<Vec<_>>(), to.0 - started);
+    rig.cluster.wait_until_healthy(TIMEOUT).await;
+    if clients == 0 {
+        return;
+    }
+    let ((), after) = rig.beside_clients(clients, tokio::time::sleep(to.0 - started)).await;
+    for (when, latencies) in [("during repair", during), ("without repair", after)] {
+        let at = |percent: usize| (latencies[(latencies.len() - 1) * percent / 100] / slowdown).as_millis();
+        println!("  {when}: {} requests, p50 {} ms, p99 {} ms", latencies.len(), at(50), at(99));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a measurement"]
 async fn repair_speed() {
-    let mut cluster = Cluster::start(4, &[]).await;
-    let s3 = cluster.s3();
-    for bucket in ["full", "busy"] {
-        s3.create_bucket(bucket).await;
+    let slowdown = std::env::var("CAIRN_SLOWDOWN").map_or(1, |factor| factor.parse().expect("a whole number"));
+    let cases = std::env::var("CAIRN_CASES").unwrap_or("copies:0 copies:2 copies:16 4+2:0 4+2:2 4+2:16".to_owned());
+    for (form, clients) in cases.split(' ').map(|case| case.split_once(':').expect("FORM:CLIENTS")) {
+        measure(form != "copies", clients.parse().expect("a number of clients"), slowdown).await;
     }
-    for number in 0..OBJECTS {
-        s3.put("full", &format!("key{number}"), body(number, OBJECT_LEN)).await;
-    }
-    let stop = Arc::new(AtomicBool::new(false));
-    let (quiet, ()) = tokio::join!(requests(&s3, &stop), async {
-        tokio::time::sleep(Duration::from_secs(20)).await;
-        stop.store(true, Ordering::Relaxed);
-    });
-    let before = print("at rest", &quiet);
-
-    let lost = cluster.status().await.expect("a status");
-    let address = &cluster.addresses()[3];
-    let nodes = lost["nodes"].as_array().expect("nodes");
-    let id = nodes.iter().find(|node| node["address"] == **address).expect("the node")["id"].to_string();
-    cluster.kill(3);
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    cluster.command(&["node", "remove", &id, "--force"]).await.expect("the node is removed");
-    let begun = Instant::now();
-    stop.store(false, Ordering::Relaxed);
-    let (busy, ()) = tokio::join!(requests(&s3, &stop), async {
-        let mut most = 0;
-        loop {
-            tokio::time::sleep(Duration::from_secs(1)).await;
-            let Some(status) = cluster.status().await else { continue };
-            let queued = |group: &serde_json::Value| group["queued_repairs"].as_u64().unwrap_or(0);
-            let left: u64 = status["groups"].as_array().map_or(0, |groups| groups.iter().map(queued).sum());
-            most = most.max(left);
-            if status["health"] == "healthy" {
-                break;
-            }
-        }
-        println!("healthy after {:?}; {most} chunks were queued at most", begun.elapsed());
-        stop.store(true, Ordering::Relaxed);
-    });
-    let during = print("while chunks were repaired", &busy);
-    println!("p99 while repairing: {:.2} times that at rest", during / before);
 }

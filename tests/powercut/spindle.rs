@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
-const BYTES_PER_SECOND: f64 = 150e6;
+pub const BYTES_PER_SECOND: f64 = 150e6;
 /// The distance in bytes within which the drive's track buffer saves the seek.
 const TRACK: u64 = 1 << 20;
 
@@ -18,6 +18,8 @@ type Reply = Box<dyn FnOnce() + Send>;
 pub enum Timing {
     /// Seeks take 8 ms.
     HardDisk,
+    /// A hard disk on which everything takes this many times as long, so that a few cores can keep many busy.
+    SlowedHardDisk(u32),
     /// Every fsync takes this long, however many run at once. Reads are free.
     SlowFsync(Duration),
 }
@@ -65,7 +67,9 @@ impl Spindle {
     /// Calls `reply` once the disk has served `access`.
     pub fn serve(&mut self, access: Access, reply: Reply) {
         self.idle_at = match (self.timing, access) {
-            (Timing::HardDisk, access) => self.idle_at.max(Instant::now()) + self.move_head(access),
+            (Timing::HardDisk | Timing::SlowedHardDisk(_), access) => {
+                self.idle_at.max(Instant::now()) + self.move_head(access)
+            }
             (Timing::SlowFsync(delay), Access::Fsync { .. }) => Instant::now() + delay,
             (Timing::SlowFsync(_), Access::Read { .. }) => return reply(),
         };
@@ -84,6 +88,7 @@ impl Spindle {
             }
         };
         let time = Duration::from_millis(8) * seeks + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND);
+        let time = if let Timing::SlowedHardDisk(factor) = self.timing { time * factor } else { time };
         self.work = Work { seeks: self.work.seeks + seeks, busy: self.work.busy + time };
         time
     }

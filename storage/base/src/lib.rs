@@ -8,6 +8,7 @@ pub mod buffer;
 pub mod claims;
 pub mod descriptors;
 pub mod direct;
+pub mod disk_share;
 pub mod durable;
 pub mod layout;
 pub mod lease;

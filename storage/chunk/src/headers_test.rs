@@ -165,10 +165,10 @@ async fn a_partial_index_is_not_resumed_after_the_store_was_used() {
     let (dir, disk, store) = filled().await;
     close(store).await;
     let (index, aside) = (index_path(dir.path()), dir.path().join("aside"));
-    std::fs::rename(&index, &aside).unwrap();
+    cairn_storage_base::durable::rename(&index, &aside).unwrap();
     disk.crash_after(1 + 3 * 3);
     assert!(ChunkStore::open(dir.path(), options(&disk)).is_err());
-    std::fs::rename(&aside, &index).unwrap();
+    cairn_storage_base::durable::rename(&aside, &index).unwrap();
     close(ChunkStore::open(dir.path(), options(&disk.crash())).unwrap()).await;
     assert!(!index.with_extension("new").exists());
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService};
+use cairn_storage_base::disk_share::{DiskShare, Io, Priority};
 use cairn_storage_base::runtime::{self, Thread};
 use cairn_storage_base::supervisor::{StopDisk, Task, tasks};
 use cairn_storage_base::types::{ChunkId, MAX_CHUNK_LEN, MAX_CHUNKS_PER_BODY, UnixMillis};
@@ -76,6 +77,7 @@ pub struct ChunkStore {
     /// Limits the total number of waiting and running reads.
     reads: Arc<Semaphore>,
     hot: HotReads,
+    share: Arc<DiskShare>,
     threads: Mutex<Option<Threads>>,
 }
 
@@ -106,6 +108,7 @@ impl ChunkStore {
             let report = rebuild::replace_index(&home, index, &segments, &options)?;
             tracing::info!(disk = %options.label, records = report.records, torn = report.torn, "rebuilt the chunk index");
         }
+        rebuild::discard_partial(index)?;
         let index = Index::open(index, &options)?;
         let (report, next) = recover(&index, &segments, &options, Payloads::All)?;
         let summary = format!(
@@ -138,7 +141,7 @@ impl ChunkStore {
             keeper: spawn(tasks::CHUNK_KEEP, &shared, move || maintenance::run(&for_keeper, untested))?,
         };
         let (reads, threads) = (Arc::new(Semaphore::new(READS)), Mutex::new(Some(threads)));
-        Ok(Arc::new(Self { shared, jobs, ops, readers, reads, hot: HotReads::new(), threads }))
+        Ok(Arc::new(Self { shared, jobs, ops, readers, reads, hot: HotReads::new(), share: Arc::default(), threads }))
     }
 
     /// Stores the concatenation of `data`, at most 8 MiB, and returns once it is durable. An existing chunk is verified
@@ -172,9 +175,18 @@ impl ChunkStore {
     }
 
     async fn append(&self, id: ChunkId, data: Vec<Bytes>, replaces: Option<Location>) -> Result<Put, DiskError> {
-        let (answer, answered) = oneshot::channel();
-        self.jobs.try_send(Job::Put(PutJob { id, data, replaces, answer })).map_err(refused)?;
-        answered.await.map_err(|_| closed())?
+        let (io, is_background) = (Io::Write(data.iter().map(Bytes::len).sum()), Priority::current().is_some());
+        let write = || async move {
+            let (answer, answered) = oneshot::channel();
+            self.jobs.try_send(Job::Put(PutJob { id, data, replaces, is_background, answer })).map_err(refused)?;
+            answered.await.map_err(|_| closed())?
+        };
+        self.share.run(io, write).await?
+    }
+
+    /// The scheduler of the disk's time. Puts, reads and verifications pass through it.
+    pub fn share(&self) -> &Arc<DiskShare> {
+        &self.share
     }
 
     /// Reads and verifies a range of a chunk's bytes, in pieces of up to 256 KiB. The good blocks of a damaged copy are
@@ -184,7 +196,8 @@ impl ChunkStore {
             vec![bytes]
         } else {
             let requested = range.clone();
-            let pieces = self.blocking(move |copies| copies.read(&id, requested)).await?;
+            let read = || self.blocking(move |copies| copies.read(&id, requested));
+            let pieces = self.share.run(Io::Read(range.len()), read).await??;
             self.hot.insert(&self.shared, &id, &range);
             pieces
         };
@@ -286,13 +299,14 @@ impl ChunkStore {
             (at, Verified::HeaderLost(_)) if copies.mark_corrupt(&id, at, 0, None) => Err(DiskError::Corrupt),
             _ => Ok(()),
         };
-        self.blocking(inspect).await
+        self.share.run(self.verification(&id), || self.blocking(inspect)).await?
     }
 
     /// Verifies a chunk's blocks and hash. Returns `Corrupt` on a mismatch, and keeps the copy. Rewrites a record if
     /// only its header is damaged.
     pub async fn verify(&self, id: ChunkId) -> Result<(), DiskError> {
-        let (at, verified) = self.blocking(move |copies| copies.verify(&id)).await?;
+        let (at, verified) =
+            self.share.run(self.verification(&id), || self.blocking(move |copies| copies.verify(&id))).await??;
         match verified {
             Verified::Whole => Ok(()),
             Verified::HeaderLost(data) => {
@@ -300,6 +314,14 @@ impl ChunkStore {
                 self.append(id, data, Some(at)).await.map(drop)
             }
         }
+    }
+
+    /// Returns the longest read that verifying a piece needs. Most callers have just looked the piece up.
+    fn verification(&self, id: &ChunkId) -> Io {
+        // The cache's contents depend on RocksDB's threads, which a simulation does not control.
+        let entry = self.shared.index.get_cached(id).filter(|_| !runtime::is_simulated());
+        let len = entry.map_or(usize::MAX, |entry| entry.len as usize);
+        Io::Read(len.min(crate::read::VERIFY_STRIDE))
     }
 
     pub fn usage(&self) -> Usage {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
+use cairn_storage_base::disk_share::WRITE_BATCH_BYTES;
 use cairn_storage_base::layout::PAGE;
 use cairn_storage_base::queue::Jobs;
 use cairn_storage_base::supervisor;
@@ -26,6 +27,8 @@ const ALLOCATE: u64 = 32 << 20;
 /// Queued records of up to this many bytes in all reach the committer together. Otherwise the first one would start an
 /// fsync alone, and on file systems where an fsync blocks writes, so would each of the others.
 const GROUP_BYTES: usize = 1 << 20;
+/// Background records count this many times less, so that a batch of them fits one group with its headers.
+const BACKGROUND_DISCOUNT: usize = WRITE_BATCH_BYTES / GROUP_BYTES + 1;
 static PADDING: [u8; PAGE as usize] = [0; PAGE as usize];
 
 /// A request to the writer thread.
@@ -41,6 +44,8 @@ pub struct PutJob {
     pub data: Vec<Bytes>,
     /// The location of a corrupt or unreadable copy that the new record replaces.
     pub replaces: Option<Location>,
+    /// Whether no client waits for the chunk, so that it may wait for a larger group.
+    pub is_background: bool,
     pub answer: oneshot::Sender<Result<Put, DiskError>>,
 }
 
@@ -85,6 +90,8 @@ impl Writer {
             };
             supervisor::working();
             match next {
+                // Background work has waited for its share already, and would pay for waiting behind small chunks.
+                Ok(Job::Put(job)) if job.is_background => waiting.push(0, job),
                 Ok(Job::Put(job)) => waiting.push(job.data.iter().map(Bytes::len).sum(), job),
                 Ok(Job::Stop) | Err(TryRecvError::Disconnected) => break,
                 Err(TryRecvError::Empty) => waiting.pop().into_iter().for_each(|job| self.put(job)),
@@ -108,6 +115,7 @@ impl Writer {
     fn put(&mut self, job: PutJob) {
         // Jobs that append nothing count too, so that they cannot delay the group indefinitely.
         let bytes = job.data.iter().map(Bytes::len).sum::<usize>() + PAGE as usize;
+        let bytes = if job.is_background { bytes / BACKGROUND_DISCOUNT } else { bytes };
         if self.group_bytes + bytes > GROUP_BYTES {
             self.commit_group();
         }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
 use cairn_storage_api::status::{
     DamagedCopy, Listed, Overview, PieceInfo, RangeReport, Release, ScrubStatus, Stat, WalkStatus,
 };
+use cairn_storage_base::disk_share::Io;
 use cairn_storage_base::types::{
     ChunkId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, Leaver, NodeEntry, NodeId, Pressure,
     Row, Scheme, ShardTable, Slot, Table,
@@ -26,6 +28,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 
+use crate::hard_disk_test::HardDisk;
 use crate::{Pace, World};
 
 pub const GRACE_MS: u64 = 2;
@@ -33,6 +36,8 @@ pub const GRACE_MS: u64 = 2;
 #[derive(Default)]
 pub struct Disk {
     pub chunks: Mutex<BTreeMap<ChunkId, Bytes>>,
+    /// If set, successful gets and puts take time.
+    pub timing: OnceLock<HardDisk>,
     pub is_silent: Mutex<bool>,
     pub is_full: Mutex<bool>,
     /// Copies that appear to exist, but give an I/O error when read, until they are stored again.
@@ -48,6 +53,7 @@ pub struct Disk {
     pub listed_pieces: AtomicUsize,
     /// The delivered hints of garbage, each with whether its chunk was still referenced.
     pub hints: Mutex<Vec<(ChunkId, bool)>>,
+    pub time_per_hint: Mutex<std::time::Duration>,
     referenced: Arc<Mutex<HashSet<[u8; 32]>>>,
 }
 
@@ -62,6 +68,8 @@ pub struct Cluster {
     pub deleted: Mutex<HashSet<[u8; 32]>>,
     pub pressure: Mutex<Pressure>,
     pub garbage: Mutex<GarbageState>,
+    /// The number of hashes in each query for references.
+    pub lookups: Mutex<Vec<usize>>,
     /// The chunks that a listing of references returns.
     pub references: Mutex<std::collections::BTreeSet<ChunkId>>,
     pub queue: Mutex<Vec<RepairEntry>>,
@@ -75,7 +83,7 @@ pub struct Cluster {
 pub struct Fake {
     client: Client,
     pub cluster: Arc<Cluster>,
-    pace: Pace,
+    pub pace: Pace,
     pressure: Mutex<Pressure>,
 }
 
@@ -211,7 +219,10 @@ impl MetaService for Cluster {
             return ready(Err(ServiceError::Unavailable)).boxed();
         }
         let (known, deleted) = (self.referenced.lock(), self.deleted.lock());
-        let referenced = |hashes: Vec<[u8; 32]>| hashes.iter().map(|hash| known.contains(hash)).collect();
+        let referenced = |hashes: Vec<[u8; 32]>| {
+            self.lookups.lock().push(hashes.len());
+            hashes.iter().map(|hash| known.contains(hash)).collect()
+        };
         let grace_ms = if *self.knows_of_lag.lock() { u64::MAX } else { GRACE_MS };
         let answer = match query {
             Query::Collectable { hashes } => Answer::Collectable { referenced: referenced(hashes), grace_ms },
@@ -221,6 +232,7 @@ impl MetaService for Cluster {
             }
             Query::DueGarbage { limit, .. } => Answer::DueGarbage { hashes: deleted.iter().copied().collect(), limit },
             Query::Garbage(GarbageQuery::State { .. }) => Answer::Garbage(Box::new(self.garbage.lock().clone())),
+            Query::UnfinishedRestore => Answer::UnfinishedRestore(None),
             Query::Pressure => Answer::Pressure(*self.pressure.lock()),
             Query::References { after, limit } => {
                 let listed = self.references.lock();
@@ -257,6 +269,18 @@ impl Disks for Cluster {
 }
 
 impl Disk {
+    fn after<'a, T: 'a>(
+        &'a self,
+        io: Io,
+        response: BoxFuture<'a, Result<T, DiskError>>,
+    ) -> BoxFuture<'a, Result<T, DiskError>> {
+        let Some(timing) = self.timing.get() else { return response };
+        Box::pin(async move {
+            timing.perform(io).await?;
+            response.await
+        })
+    }
+
     fn respond<T: Send + 'static>(&self, what: impl FnOnce(&Self) -> T) -> BoxFuture<'static, Result<T, DiskError>> {
         let silent = || DiskError::Unavailable("it is silent".to_owned());
         ready(if *self.is_silent.lock() { Err(silent()) } else { Ok(what(self)) }).boxed()
@@ -284,7 +308,8 @@ impl DiskService for Disk {
         }
         self.unreadable.lock().remove(&id);
         self.bad_blocks.lock().remove(&id);
-        self.respond(|disk| drop(disk.chunks.lock().insert(id, data.concat().into())))
+        let io = Io::Write(data.iter().map(Bytes::len).sum());
+        self.after(io, self.respond(|disk| drop(disk.chunks.lock().insert(id, data.concat().into()))))
     }
 
     fn get(&self, id: ChunkId, range: Range<u32>) -> BoxFuture<'_, Result<Vec<Bytes>, DiskError>> {
@@ -297,7 +322,7 @@ impl DiskService for Disk {
             return ready(Err(DiskError::Corrupt)).boxed();
         }
         let found = self.chunks.lock().get(&id).map(|data| data.slice(range.start as usize..range.end as usize));
-        ready(found.map(|piece| vec![piece]).ok_or(DiskError::NotFound)).boxed()
+        self.after(Io::Read(range.len()), ready(found.map(|piece| vec![piece]).ok_or(DiskError::NotFound)).boxed())
     }
 
     fn touch(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
@@ -342,9 +367,10 @@ impl RangeService for Disk {
     }
 
     fn hint_garbage(&self, ids: Vec<ChunkId>) -> BoxFuture<'_, Result<(), DiskError>> {
-        self.respond(|_| {
-            self.hints.lock().extend(ids.iter().map(|id| (*id, self.referenced.lock().contains(&id.hash))))
-        })
+        let delay = *self.time_per_hint.lock() * ids.len() as u32;
+        let hints = ids.into_iter().map(|id| (id, self.referenced.lock().contains(&id.hash)));
+        let response = self.respond(|_| self.hints.lock().extend(hints));
+        tokio::time::sleep(delay).then(|()| response).boxed()
     }
 
     fn range_report(&self) -> BoxFuture<'_, Result<RangeReport, DiskError>> {

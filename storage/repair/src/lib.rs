@@ -1,8 +1,8 @@
 //! Background maintenance: restores missing chunk copies, collects garbage, and finishes operations that a crash
 //! interrupted between two Raft groups. The decisions are pure functions in `plan`; the other modules do the I/O.
 //!
-//! No client request depends on these tasks, and they must not slow requests down: concurrency is bounded, and every
-//! task pauses between steps.
+//! No client request depends on these tasks. Their concurrency is bounded, and those that move data get only a share of
+//! a disk that clients use; see [`cairn_storage_base::disk_share`].
 
 pub mod buckets;
 mod collect;
@@ -10,6 +10,8 @@ mod early;
 mod expire;
 #[cfg(test)]
 mod fake;
+#[cfg(test)]
+mod hard_disk_test;
 mod heal;
 mod hints;
 mod options;
@@ -20,12 +22,15 @@ mod progress;
 mod ranges;
 mod rebuild;
 mod scrub;
+mod scrub_schedule;
 #[cfg(test)]
 #[allow(dead_code, reason = "these tests use only part of the simulated disk")]
 #[path = "../../chunk/src/sim.rs"]
 mod sim;
+mod step_size;
 mod sweep;
 mod walk;
+mod window;
 mod world;
 
 use std::sync::Arc;

@@ -1,11 +1,13 @@
-//! Adaptive rate limit for repair, between a floor and a ceiling. It backs off under load, which it detects by
-//! comparing the time taken to copy each chunk with the fastest time for a chunk of similar size.
+//! A node's limits on the traffic and the memory of repair. Each disk limits repair's use of its time; see
+//! [`cairn_storage_base::disk_share`].
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::window::{Pool, Window};
 
 /// Factors applied to the rate after a chunk was copied slowly, and after one was copied at normal speed.
 const DECREASE_FACTOR: f64 = 0.7;
@@ -22,6 +24,7 @@ pub struct Pace {
     floor: f64,
     ceiling: f64,
     state: Mutex<State>,
+    memory: Pool,
 }
 
 struct State {
@@ -40,7 +43,12 @@ impl Pace {
     pub fn new(floor: u64, ceiling: u64) -> Self {
         let (floor, ceiling) = (floor.min(ceiling).max(1) as f64, ceiling.max(1) as f64);
         let state = State { rate: ceiling, next: Instant::now(), best: [None; 33], settled: VecDeque::new() };
-        Self { floor, ceiling, state: Mutex::new(state) }
+        Self { floor, ceiling, state: Mutex::new(state), memory: Pool::new() }
+    }
+
+    /// Creates the window for one task's transfers.
+    pub(crate) fn window(&self) -> Window<'_> {
+        Window::new(&self.memory)
     }
 
     /// Waits until the rate limit allows copying a chunk of `len` bytes.
@@ -51,10 +59,13 @@ impl Pace {
             state.next = begins + Duration::from_secs_f64(f64::from(len) / state.rate);
             begins
         };
-        tokio::time::sleep_until(begins).await;
+        if begins > Instant::now() {
+            tokio::time::sleep_until(begins).await;
+        }
     }
 
-    /// Adjusts the rate after copying a chunk of `len` bytes, according to how long that took.
+    /// Adjusts the rate after copying a chunk of `len` bytes, according to how long that took. For callers that
+    /// embed this limiter: Cairn's own tasks leave the rate at the ceiling.
     pub fn made(&self, len: u32, took: Duration) {
         let mut state = self.state.lock();
         let took = took.as_secs_f64();

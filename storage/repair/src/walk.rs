@@ -10,9 +10,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_storage_base::disk_share::Priority;
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::Command;
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::types::{ChunkId, DiskId, Epoch, GroupId, UnixMillis, now_ms};
 use cairn_storage_base::{placement, runtime, timer};
 use cairn_storage_chunk::{ChunkStore, StoredPiece};

@@ -51,7 +51,7 @@ pub(super) fn all() -> Routes {
         .bind(ROUTES.explain, async |Cluster(client), Query(query)| explain::explain(&client, &query).await.map(Json))
         .bind(ROUTES.access, async |gateway: Gateway, Query(query)| access::explain(&gateway, &query).await.map(Json))
         .bind_with_rest(ROUTES.fsck_group, async |Cluster(client), Path([group]), Query(query)| {
-            fsck::group(&client, &group, query.get("after"), CheckOptions::of(&query)).await.map(Json)
+            fsck::group(&client, &group, &query).await.map(Json)
         })
         .bind_with_rest(ROUTES.fsck_disk, async |Cluster(client), Path([disk]), Query(query)| {
             fsck::disk(&client, &disk, query.get("after")).await.map(Json)

@@ -9,6 +9,7 @@ use cairn_storage_api::client::{DiskError, DiskService, RangeService, RepairServ
 use cairn_storage_api::status::{
     DamagedCopy, DiskCondition, Listed, MetadataCheck, Requested, ScrubStatus, Stat, WalkStatus,
 };
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::types::{ChunkId, DiskId, Epoch};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -46,7 +47,9 @@ impl RemoteDisk {
         question: Q,
     ) -> Result<A, DiskError> {
         let body = Body::message(&question)?;
-        let answer = self.call(Method::POST, &target, body, SMALL_TIMEOUT).await?;
+        // Background work may wait for its share of the disk.
+        let timeout = if Priority::current().is_some() { CHUNK_TIMEOUT } else { SMALL_TIMEOUT };
+        let answer = self.call(Method::POST, &target, body, timeout).await?;
         Ok(answer.message(message::MAX_ANSWER_LEN).await?)
     }
 }

@@ -11,8 +11,10 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::request_context::RequestContext;
 use cairn_storage_base::types::now_ms;
+use futures::future::Either;
 use http::{StatusCode, header};
 
 use super::lane::Lane;
@@ -59,7 +61,10 @@ pub(super) async fn chunk(State(state): State<Arc<super::State>>, request: Reque
     let claims = prove(&state, &request).map_err(auth_refusal)?;
     claims.check(SignedBody::Chunk).map_err(auth_refusal)?;
     admit(&state, &claims, &request)?;
-    let _slot = state.chunks.try_take(peer_address(&request), 1).ok_or_else(Refusal::busy)?;
+    let _slot = match state.chunks.try_take(peer_address(&request), 1) {
+        Some(slot) => Either::Left(slot),
+        None => Either::Right(state.spare_slots.try_take(request.uri().path()).ok_or_else(Refusal::busy)?),
+    };
     Ok(run(request, next).await)
 }
 
@@ -91,7 +96,8 @@ async fn whole_body(
     let has_body = !axum::body::HttpBody::is_end_stream(request.body());
     let len = declared_len.unwrap_or(if has_body { max_len } else { 0 }).min(max_len);
     let (parts, body) = request.into_parts();
-    let received = tokio::time::timeout(time, lane.receive(body, len)).await;
+    let spare = || state.spare_slots.try_take(parts.uri.path());
+    let received = tokio::time::timeout(time, lane.receive_or_else(body, len, spare)).await;
     let (body, _permit) = received.map_err(|_| Refusal::late("timed out reading the request body"))??;
     claims.check(SignedBody::Small(&body)).map_err(auth_refusal)?;
     Ok(run(Request::from_parts(parts, Body::from(body)), next).await)
@@ -99,9 +105,11 @@ async fn whole_body(
 
 /// Runs the handler of an admitted request. If it forwards the request to a leader, the client's request id goes along.
 async fn run(request: Request, next: Next) -> Response {
-    match request_id::read(request.headers()) {
-        Some(id) => RequestContext::new(id).scope(next.run(request)).await,
-        None => next.run(request).await,
+    let id = request_id::read(request.headers());
+    let handler = Priority::scope_if(request_id::read_priority(request.headers()), next.run(request));
+    match id {
+        Some(id) => RequestContext::new(id).scope(handler).await,
+        None => handler.await,
     }
 }
 

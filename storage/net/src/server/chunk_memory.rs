@@ -1,7 +1,8 @@
 //! The memory for chunks in flight to and from this node's disks.
 //!
 //! The disks share one pool. No disk may take all of it, so that the others keep serving while one hangs. A slow
-//! peer keeps its reservation only until another request waits for memory.
+//! peer keeps its reservation only until another request waits for memory. Background work, which may wait for its share
+//! of a disk, has at most half of the pool and of each disk's share.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,6 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use cairn_storage_base::claims::{Claim, ClaimPool};
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::memory_wait::Wait;
 use cairn_storage_base::queue::{Permits, Size};
@@ -22,6 +24,10 @@ use tokio::time::{sleep, timeout};
 const UNIT: usize = 4096;
 /// The largest reservation, in bytes: a chunk and its alignment.
 const MAX_RESERVATION: usize = MAX_CHUNK_LEN + (1 << 20);
+/// A disk may hold this many times an even part of the pool, so a third of the disks must hang to use it up.
+const OVERCOMMIT: usize = 3;
+/// The number of disks never reduces a disk's share below this many bytes.
+const MIN_DISK_SHARE: usize = 8 * MAX_RESERVATION;
 /// How long a request may wait for memory.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A transfer is slow if it moves fewer bytes than this in one [`PROGRESS_INTERVAL`], which is 2.5 MiB/s.
@@ -38,19 +44,24 @@ pub(super) struct ChunkMemory {
     units: usize,
     units_per_disk: usize,
     pool: Arc<Permits>,
+    background: Arc<Permits>,
     disks: Mutex<HashMap<DiskId, Arc<Permits>>>,
+    background_disks: Mutex<HashMap<DiskId, Arc<Permits>>>,
     /// The number of requests that wait for a reservation.
     waiters: AtomicUsize,
     slow_senders: Arc<ClaimPool<Sender>>,
 }
 
 /// Memory from the pool and from a disk's share of it, held until dropped.
-pub(super) struct Reservation([OwnedSemaphorePermit; 2]);
+pub(super) struct Reservation {
+    permits: [OwnedSemaphorePermit; 2],
+    background: Option<[OwnedSemaphorePermit; 2]>,
+}
 
 impl Reservation {
     /// Releases all but `len` bytes.
     pub fn shrink_to(&mut self, len: usize) {
-        for permit in &mut self.0 {
+        for permit in self.permits.iter_mut().chain(self.background.iter_mut().flatten()) {
             drop(permit.split(permit.num_permits().saturating_sub(len.div_ceil(UNIT))));
         }
     }
@@ -82,10 +93,18 @@ impl ChunkMemory {
             units: bytes / UNIT,
             units_per_disk,
             pool: Permits::new(bytes / UNIT),
+            background: Permits::new((bytes / 2).max(MAX_RESERVATION) / UNIT),
             disks: Mutex::default(),
+            background_disks: Mutex::default(),
             waiters: AtomicUsize::new(0),
             slow_senders,
         }
+    }
+
+    /// Reduces each disk's share for a node with this many `disks`.
+    pub fn shared_by(self, disks: usize) -> Self {
+        let share = (self.units * OVERCOMMIT / disks.max(1)).max(MIN_DISK_SHARE / UNIT);
+        Self { units_per_disk: self.units_per_disk.min(share), ..self }
     }
 
     pub fn used_bytes(&self) -> usize {
@@ -96,13 +115,24 @@ impl ChunkMemory {
     /// node's, because its entry is never removed.
     pub async fn reserve(&self, disk: DiskId, len: usize) -> Option<Reservation> {
         let (units, size) = (u32::try_from(len.div_ceil(UNIT)).ok()?, Size::of(len as u64));
+        let background = match Priority::current() {
+            Some(_) => {
+                let half = (self.units_per_disk / 2).max(MAX_RESERVATION / UNIT);
+                let share = self.background_disks.lock().entry(disk).or_insert_with(|| Permits::new(half)).clone();
+                let both = async {
+                    Some([share.acquire(units, size, len).await?, self.background.acquire(units, size, len).await?])
+                };
+                Some(timeout(TIMEOUT, both).await.ok()??)
+            }
+            None => None,
+        };
         let share = self.disks.lock().entry(disk).or_insert_with(|| Permits::new(self.units_per_disk)).clone();
         if let Some(both) = share.try_acquire(units).and_then(|share| Some([share, self.pool.try_acquire(units)?])) {
-            return Some(Reservation(both));
+            return Some(Reservation { permits: both, background });
         }
         let _wait = (Waiter::new(&self.waiters), Wait::begin(Part::PeerChunks));
         let both = async { Some([share.acquire(units, size, len).await?, self.pool.acquire(units, size, len).await?]) };
-        timeout(TIMEOUT, both).await.ok()?.map(Reservation)
+        timeout(TIMEOUT, both).await.ok()?.map(|permits| Reservation { permits, background })
     }
 
     /// Returns once a transfer is slow while another request waits for memory. `position` returns its progress in bytes.

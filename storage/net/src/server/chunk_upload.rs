@@ -15,6 +15,7 @@ use cairn_storage_base::direct::ALIGNMENT;
 use cairn_storage_base::shard::PieceCheck;
 use cairn_storage_base::types::{ChunkId, DiskId};
 use http_body_util::BodyExt;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::chunk_memory::{ChunkMemory, Reservation, Sender, grow_slow_claim};
@@ -24,11 +25,43 @@ use super::reply::Refusal;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for each piece of the body, so that a stalled upload releases its memory.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a chunk in a disk's queue stays charged, so that disks that hang for good do not keep the node's memory.
+pub(super) const MAX_CHARGE_TIME: Duration = Duration::from_secs(30);
+/// The length of a disk's queue bounds the memory of chunks shorter than this many bytes.
+const MIN_ATTACHED_LEN: usize = 128 << 10;
 
 /// The memory that an uploaded chunk occupies, held until dropped.
 pub(super) enum UploadMemory {
     Reserved(Reservation),
     Slow(Claim<Sender>),
+}
+
+impl UploadMemory {
+    /// Keeps the memory of a long chunk charged until `data` is dropped, because a disk's queue holds the bytes even if
+    /// the request is cancelled. Returns the memory of a short chunk, for the request to hold.
+    pub(super) fn attach_to(self, data: &mut [Bytes]) -> Option<Self> {
+        let is_long = data.iter().map(Bytes::len).sum::<usize>() >= MIN_ATTACHED_LEN;
+        let Some(first) = data.first_mut().filter(|_| is_long) else { return Some(self) };
+        let (alive, dropped) = oneshot::channel();
+        *first = Bytes::from_owner(WatchedPiece { bytes: std::mem::take(first), _alive: alive });
+        tokio::spawn(async move {
+            let _ = timeout(MAX_CHARGE_TIME, dropped).await;
+            drop(self);
+        });
+        None
+    }
+}
+
+/// A piece of a chunk that closes a channel when it is dropped.
+struct WatchedPiece {
+    bytes: Bytes,
+    _alive: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for WatchedPiece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// Reads the body, and returns it if it is `len` bytes long and has the hash of `chunk`.

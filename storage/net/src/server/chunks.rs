@@ -37,7 +37,8 @@ pub(super) async fn store(
         .filter(|len| (1..=MAX_CHUNK_LEN).contains(len))
         .ok_or_else(|| Refusal::malformed("the chunk length must be between 1 byte and 8 MiB"))?;
     let (sender, body) = (admission::peer_address(&request), request.into_body());
-    let (data, _memory) = chunk_upload::receive(&state.chunk_memory, sender, (id, chunk), body, len).await?;
+    let (mut data, memory) = chunk_upload::receive(&state.chunk_memory, sender, (id, chunk), body, len).await?;
+    let _memory = memory.attach_to(&mut data);
     with_disk_timeout(disk.put(chunk, data)).await?;
     Ok(StatusCode::OK)
 }

@@ -10,7 +10,9 @@ use axum::body::{Body, Bytes};
 use cairn_storage_base::claims::{Claim, ClaimPool};
 use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::memory_wait::Wait;
+use cairn_storage_base::types::DiskId;
 use futures::TryStreamExt;
+use futures::future::Either;
 use http::StatusCode;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
@@ -19,6 +21,24 @@ use super::reply::Refusal;
 
 /// How long a request waits for the memory budget of its body.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of [`SpareSlots`], and the most that one disk may take.
+const SPARE_SLOTS: usize = 1024;
+const SPARE_SLOTS_PER_DISK: usize = 32;
+
+/// Slots for disk requests whose regular slots are all taken, which the requests to one slow disk can cause.
+pub(super) struct SpareSlots(Arc<ClaimPool<DiskId>>);
+
+impl SpareSlots {
+    pub(super) fn new() -> Self {
+        Self(ClaimPool::with_share(SPARE_SLOTS, SPARE_SLOTS_PER_DISK))
+    }
+
+    /// Takes a slot for a request to `path`, if that names a disk with a slot left.
+    pub(super) fn try_take(&self, path: &str) -> Option<Claim<DiskId>> {
+        let (disk, _) = path.strip_prefix("/v1/disks/")?.split_once('/')?;
+        self.0.try_take(disk.parse().ok()?, 1)
+    }
+}
 
 pub(super) struct Lane {
     places: Semaphore,
@@ -27,7 +47,7 @@ pub(super) struct Lane {
 
 /// A slot in a lane and the memory budget for a body, held until dropped.
 pub(super) struct LanePermit<'a> {
-    _place: SemaphorePermit<'a>,
+    _place: Either<SemaphorePermit<'a>, Claim<DiskId>>,
     _memory: Claim,
 }
 
@@ -40,9 +60,17 @@ impl Lane {
     }
 
     /// Admits a request and reads its body of up to `max_len` bytes, which is charged as it arrives. Fails as busy:
-    /// immediately if the lane has no free slot, or after [`MEMORY_TIMEOUT`] if its memory budget is used up.
-    pub(super) async fn receive(&self, body: Body, max_len: usize) -> Result<(Bytes, LanePermit<'_>), Refusal> {
-        let place = self.places.try_acquire().map_err(|_| Refusal::busy())?;
+    /// immediately if neither the lane nor `spare` has a slot, or after [`MEMORY_TIMEOUT`] if its memory is used up.
+    pub(super) async fn receive_or_else(
+        &self,
+        body: Body,
+        max_len: usize,
+        spare: impl FnOnce() -> Option<Claim<DiskId>>,
+    ) -> Result<(Bytes, LanePermit<'_>), Refusal> {
+        let place = match self.places.try_acquire() {
+            Ok(place) => Either::Left(place),
+            Err(_) => Either::Right(spare().ok_or_else(Refusal::busy)?),
+        };
         let invalid =
             || Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "refused", "the request body is too long or truncated");
         let mut claim = self.memory.claim((), max_len);
@@ -75,6 +103,14 @@ mod tests {
     const UNIT: usize = 1024;
 
     impl Lane {
+        pub(in crate::server) async fn receive(
+            &self,
+            body: Body,
+            max_len: usize,
+        ) -> Result<(Bytes, LanePermit<'_>), Refusal> {
+            self.receive_or_else(body, max_len, || None).await
+        }
+
         async fn enter(&self, len: usize) -> Result<(Bytes, LanePermit<'_>), Refusal> {
             self.receive(Body::from(vec![0; len]), len).await
         }

@@ -34,7 +34,7 @@ use cairn_storage_base::types::{DiskId, Level, Levels};
 use chunk_memory::ChunkMemory;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use lane::Lane;
+use lane::{Lane, SpareSlots};
 use parking_lot::Mutex;
 
 use crate::cluster::Ballot;
@@ -148,13 +148,14 @@ struct State {
     small_requests: Lane,
     disk_requests: Lane,
     chunks: Arc<ClaimPool<Option<IpAddr>>>,
+    spare_slots: SpareSlots,
     chunk_memory: Arc<ChunkMemory>,
 }
 
 /// Builds the router of a running node.
 pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
     let lane = |(places, bytes), max_len: usize| Lane::new(places, memory::scaled(bytes, 2 * max_len));
-    let chunk_memory = Arc::new(ChunkMemory::new(memory::limit(Part::PeerChunks)));
+    let chunk_memory = Arc::new(ChunkMemory::new(memory::limit(Part::PeerChunks)).shared_by(memory::disks()));
     memory::meter(Part::PeerChunks, &chunk_memory, ChunkMemory::used_bytes);
     let state = Arc::new(State {
         backend,
@@ -164,6 +165,7 @@ pub fn router(backend: Arc<dyn Backend>, secret: &Secret) -> Router {
         small_requests: lane(SMALL_REQUESTS, message::MAX_REQUEST_LEN),
         disk_requests: lane(DISK_REQUESTS, message::MAX_REQUEST_LEN),
         chunks: ClaimPool::with_share(CHUNKS, CHUNKS_PER_ADDRESS),
+        spare_slots: SpareSlots::new(),
         chunk_memory,
     });
     let challenge = state.verifier.challenge();
@@ -247,6 +249,8 @@ pub fn waiting_router(ballot: Arc<Mutex<Ballot>>, secret: &Secret) -> Router {
     layers::apply(Router::new().route(path::CHALLENGE, challenge).route(path::WAITING, get(answer)).fallback(refuse))
 }
 
+#[cfg(test)]
+mod slow_disks_test;
 #[cfg(test)]
 mod slow_peers_test;
 #[cfg(test)]

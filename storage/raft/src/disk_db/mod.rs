@@ -30,6 +30,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use std::{fs, io};
 
+use cairn_storage_base::disk_share::DiskShare;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
 use cairn_storage_base::{ballast, descriptors, durable};
 use cairn_storage_base::{memory, runtime};
@@ -212,6 +213,11 @@ impl DiskDb {
 
     pub(crate) fn readers(&self) -> &Arc<Semaphore> {
         &self.readers
+    }
+
+    /// Counts the log's fsyncs as client load in `share`, so that repair on the same device makes way for them.
+    pub fn share_disk(&self, share: &Arc<DiskShare>) {
+        self.writer.share.get_or_init(|| share.clone());
     }
 
     /// Returns the writer's counters since the database was opened.

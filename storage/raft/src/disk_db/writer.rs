@@ -3,12 +3,13 @@
 //!
 //! A failed fsync is never retried, because the kernel may have dropped the pages. It fails the disk permanently.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 use std::{io, mem};
 
 use bytes::Bytes;
+use cairn_storage_base::disk_share::{DiskShare, Io};
 use cairn_storage_base::memory;
 use cairn_storage_base::runtime::{self, Condvar, Thread};
 use cairn_storage_base::supervisor::{self, Panicked, tasks};
@@ -98,6 +99,8 @@ pub(crate) struct Writer {
     synced_sequence: AtomicU64,
     promise: RecentPromise,
     statistics: WriterStatistics,
+    /// The scheduler of the disk's time, if chunks are on the same device.
+    pub(crate) share: OnceLock<Arc<DiskShare>>,
     /// Whether the disk is so full that all optional writes are rejected or postponed; see `group::space`.
     pub(crate) is_exhausted: AtomicBool,
     #[cfg(test)]
@@ -118,6 +121,7 @@ impl Writer {
             synced_sequence: AtomicU64::new(0),
             promise,
             statistics: WriterStatistics::default(),
+            share: OnceLock::new(),
             is_exhausted: AtomicBool::new(false),
             #[cfg(test)]
             break_next: Default::default(),
@@ -316,6 +320,8 @@ impl Writer {
         if self.break_next.load(Ordering::SeqCst) {
             return Err(io::Error::other("broken by a test"));
         }
+        let share = self.share.get().filter(|_| sync);
+        let _operation = share.map(|share| share.start_client(Io::Write(batch.size_in_bytes())));
         if sync {
             runtime::simulate_sync(db.path(), batch.size_in_bytes())?;
         }

@@ -2,8 +2,6 @@
 //! to complete: the current scheme's shards if it has some, or is long and has no copies; and the copies if it is
 //! short, or has copies and its shards cannot be completed. Conversion is left to the disks.
 
-use std::time::Instant;
-
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
 use cairn_storage_api::meta::record::RepairEntry;
@@ -90,7 +88,6 @@ impl Heal<'_> {
         if !work.missing.is_empty() {
             // An entry without a source is tried in every round, and must not use up the rate.
             self.world.pace().take(if located.readable_forms().is_empty() { 0 } else { len }).await;
-            let begun = Instant::now();
             let whole = match data.take() {
                 Some(whole) => whole,
                 None => match self.read_any_form(chunk, located).await {
@@ -110,10 +107,7 @@ impl Heal<'_> {
                     puts.push(self.restore(disk, id, shard));
                 }
             }
-            match futures::future::join_all(puts).await.into_iter().find_map(Result::err) {
-                Some(error) => failure = Some(error),
-                None => self.world.pace().made(len, begun.elapsed()),
-            }
+            failure = futures::future::join_all(puts).await.into_iter().find_map(Result::err).or(failure);
         }
         if failure.is_some() || work.waits {
             return End::Waits(failure);

@@ -20,9 +20,10 @@ use cairn_storage_api::client::{DiskError, RepairService, ServiceError};
 use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::meta::{Command, UnexpectedResponse, queries};
 use cairn_storage_api::status::Stat;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, MAX_CHUNK_LEN, UnixMillis, now_ms};
+use cairn_storage_base::disk_share::Priority;
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, GroupId, MAX_CHUNK_LEN, UnixMillis, now_ms};
 use cairn_storage_base::{placement, timer};
-use cairn_storage_erasure::locate::{Search, locate};
+use cairn_storage_erasure::locate::{Located, Search, locate};
 use futures::StreamExt;
 use parking_lot::Mutex;
 
@@ -142,14 +143,17 @@ impl Heal<'_> {
         let chunks: Vec<ChunkId> = referenced.map(|(entry, _)| self.chunk(entry)).collect();
         let located = locate(client, self.map, &chunks, Search::Rows).await;
         let mut located: HashMap<_, _> = chunks.into_iter().zip(located).collect();
+        let window = &self.world.pace().window();
         let mut ends = futures::stream::iter(entries)
             .map(|(entry, need): (RepairEntry, Option<RepairWork>)| {
                 let located = located.remove(&self.chunk(&entry));
                 async move {
-                    let end = match (need, located) {
-                        (None, _) => End::Done,
-                        (Some(need), None) => self.settle(&entry, need, None).await,
-                        (Some(need), Some(located)) => self.settle_coded(&entry, need, located).await,
+                    let Some(need) = need else { return (End::Done, entry) };
+                    let _memory = window.reserve(memory_for(&need, located.as_ref())).await;
+                    let priority = Priority::of_repair(self.spare_pieces(&need, located.as_ref()));
+                    let end = match located {
+                        None => priority.scope(self.settle(&entry, need, None)).await,
+                        Some(located) => priority.scope(self.settle_coded(&entry, need, located)).await,
                     };
                     (end, entry)
                 }
@@ -203,6 +207,15 @@ impl Heal<'_> {
             }
         }
         Ok(round)
+    }
+
+    /// Returns how many more of its pieces a chunk could lose.
+    fn spare_pieces(&self, copies: &RepairWork, located: Option<&Located>) -> isize {
+        let Some(located) = located else {
+            return self.map.copies() as isize - copies.missing.len() as isize - isize::from(copies.waits) - 1;
+        };
+        let spare = |form| located.of(form).count() - pieces_to_read(form);
+        located.readable_forms().into_iter().map(spare).max().unwrap_or(0) as isize
     }
 
     /// Whether any chunk may be stored as shards.
@@ -302,7 +315,11 @@ impl Heal<'_> {
         }
         for disk in doubtful {
             let verified = match self.world.repair_disk(disk) {
-                Some(service) => service.verify(id_on(disk)).await,
+                Some(service) => match service.verify(id_on(disk)).await {
+                    // A bad sector can take longer to fail than background work may wait.
+                    Err(DiskError::Busy) => Priority::scope_if(None, service.verify(id_on(disk))).await,
+                    verified => verified,
+                },
                 None => Err(DiskError::Unavailable("the disk went down".to_owned())),
             };
             match verified {
@@ -366,7 +383,6 @@ impl Heal<'_> {
     ) -> Result<(), DiskError> {
         // The length is unknown if no assigned disk has the chunk.
         self.world.pace().take(need.len.unwrap_or(0)).await;
-        let begun = Instant::now();
         let data = match data {
             Some(data) => data,
             None if self.has_shards() => self.read_any_form(*chunk, &self.locate(*chunk, Search::Rows).await).await?,
@@ -375,10 +391,6 @@ impl Heal<'_> {
         let mut result = Ok(());
         for disk in &need.missing {
             result = self.restore(*disk, *chunk, data.clone()).await.and(result);
-        }
-        if result.is_ok() {
-            let len = data.iter().map(Bytes::len).sum::<usize>();
-            self.world.pace().made(u32::try_from(len).unwrap_or(u32::MAX), begun.elapsed());
         }
         result
     }
@@ -426,6 +438,18 @@ impl Heal<'_> {
     fn chunk(&self, entry: &RepairEntry) -> ChunkId {
         ChunkId { group: self.group, hash: entry.hash }
     }
+}
+
+fn pieces_to_read(form: Form) -> usize {
+    if let Form::Shards(scheme) = form { scheme.data() } else { 1 }
+}
+
+/// Returns the most bytes that the repair of a chunk holds in memory.
+fn memory_for(copies: &RepairWork, located: Option<&Located>) -> u32 {
+    let Some(located) = located else { return copies.len.unwrap_or(MAX_CHUNK_LEN as u32) };
+    let len = located.pieces.first().map(|(_, piece)| piece.len.saturating_mul(pieces_to_read(piece.id.form()) as u32));
+    // The restored data shards and the new parity come on top of the chunk.
+    len.unwrap_or(MAX_CHUNK_LEN as u32).saturating_mul(2)
 }
 
 /// Reads a whole chunk and verifies its hash.

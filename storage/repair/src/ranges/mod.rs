@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_storage_api::cluster::report::DiskWork;
 use cairn_storage_api::status::RangeReport;
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::types::{ClusterMap, DiskId};
 use cairn_storage_chunk::ChunkStore;
 use tokio::sync::Notify;
@@ -110,5 +111,5 @@ pub struct RangeDisk {
 
 /// Runs the disk's tasks until cancelled. The cluster map must use ranges.
 pub async fn maintain_ranges(disk: RangeDisk) {
-    tokio::join!(check::run(&disk), fill::run(&disk), relocate::run(&disk));
+    tokio::join!(check::run(&disk), fill::run(&disk), Priority::Low.scope(relocate::run(&disk)));
 }

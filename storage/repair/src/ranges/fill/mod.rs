@@ -12,7 +12,6 @@
 //!   rows.
 
 mod audit;
-mod budget;
 mod listing;
 mod pull;
 mod sources;
@@ -33,12 +32,12 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::audit::Audit;
-use self::budget::Budget;
 use self::listing::Listing;
 use self::pull::Puller;
 use self::sources::{Listed, Next, Source};
 use super::RangeDisk;
 use crate::World;
+use crate::window::Window;
 
 /// The name of the chunk store's persistent flag that records that the disk has filled all its rows once.
 const FILLED_NOTE: &str = "filled";
@@ -106,6 +105,8 @@ enum FillError {
     Disk(DiskId, DiskError),
     #[error("metadata group {0}: {1}")]
     Group(GroupId, ServiceError),
+    #[error("the disks that hold the data are busy")]
+    SourcesBusy,
 }
 
 /// One of the disk's slots in a current table.
@@ -195,14 +196,14 @@ struct Filler<'a> {
     world: &'a dyn World,
     disk: DiskId,
     progress: &'a Progress,
-    budget: Budget,
+    window: Window<'a>,
     /// The sources that have been listed for each unfinished row.
     listed: Mutex<HashMap<RowVersion, Listed>>,
 }
 
 impl<'a> Filler<'a> {
     fn new(world: &'a dyn World, disk: DiskId, progress: &'a Progress) -> Self {
-        Self { world, disk, progress, budget: Budget::new(), listed: Mutex::default() }
+        Self { world, disk, progress, window: world.pace().window(), listed: Mutex::default() }
     }
 
     /// Works on the weakest unfinished rows that can make progress.
@@ -320,7 +321,7 @@ impl<'a> Filler<'a> {
     }
 
     fn puller<'m>(&'m self, map: &'m ClusterMap) -> Puller<'m> {
-        Puller { world: self.world, map, disk: self.disk, budget: &self.budget, remaining: &self.progress.remaining }
+        Puller { world: self.world, map, disk: self.disk, window: &self.window, remaining: &self.progress.remaining }
     }
 
     /// Whether a newer cluster map has changed the disks or this disk's slots, so that the rows must be sorted again.
@@ -387,3 +388,6 @@ impl<'a> Filler<'a> {
 #[cfg(test)]
 #[path = "fill_test.rs"]
 mod tests;
+
+#[cfg(test)]
+mod speed_test;

@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, MAX_FETCH_BYTES, RepairService, ServiceError};
+use cairn_storage_api::cluster::spare_pieces;
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::PieceInfo;
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::shard::is_intact;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form, GroupId};
 use cairn_storage_erasure::locate::{Located, Search, locate, off_thread, read_chunk, read_piece};
@@ -16,8 +18,8 @@ use cairn_storage_erasure::stripe;
 use futures::{StreamExt, TryStreamExt};
 
 use super::FillError;
-use super::budget::Budget;
 use crate::World;
+use crate::window::{Reservation, Window};
 
 /// The most bytes and copies in one batch. Its puts run concurrently, and share fsyncs.
 const BATCH_BYTES: u32 = MAX_FETCH_BYTES as u32 / 2;
@@ -25,10 +27,8 @@ const BATCH_PIECES: usize = 128;
 /// The least memory that a batch is charged, in bytes. This also bounds the puts in the chunk store's queue.
 const BATCH_MEMORY: u32 = MAX_FETCH_BYTES as u32;
 /// How many batches, or single pieces, of one page are in progress.
-const CONCURRENT_BATCHES: usize = 6;
-const CONCURRENT_PIECES: usize = 16;
-/// Decoding and encoding a chunk holds up to this many times its length.
-const CODING_MEMORY_FACTOR: u32 = 3;
+const CONCURRENT_BATCHES: usize = 8;
+const CONCURRENT_PIECES: usize = 32;
 
 /// Returns the repair service of `disk`, or an error if the disk is down.
 pub fn service(world: &dyn World, disk: DiskId) -> Result<Arc<dyn RepairService>, FillError> {
@@ -40,7 +40,7 @@ pub struct Puller<'a> {
     pub map: &'a ClusterMap,
     /// The disk that is filling.
     pub disk: DiskId,
-    pub budget: &'a Budget,
+    pub window: &'a Window<'a>,
     /// Counts the pieces that are known to be missing.
     pub remaining: &'a AtomicU64,
 }
@@ -77,9 +77,9 @@ impl Puller<'_> {
             let len: u32 = batch.iter().map(|copy| copy.len).sum();
             transfers.push(async move {
                 self.require_space(len)?;
-                self.budget
-                    .transfer(self.world.pace(), len, len.max(BATCH_MEMORY), self.copy_batch(source, batch))
-                    .await
+                let _memory = self.admit(len, len.max(BATCH_MEMORY)).await;
+                let priority = batch.iter().map(|copy| self.priority(copy.id)).max();
+                Priority::scope_if(priority, self.copy_batch(source, batch)).await
             });
         }
         futures::stream::iter(transfers).buffer_unordered(CONCURRENT_BATCHES).try_concat().await
@@ -127,44 +127,64 @@ impl Puller<'_> {
         let doubt = |(id, located): &(ChunkId, Located)| may_be_garbage(*id, located).then_some(*id);
         let wanted = self.without_garbage(wanted, doubt).await?;
         let mut transfers = Vec::new();
-        for (id, located) in &wanted {
-            transfers.push(self.pull_piece(*id, located));
+        for (turn, (id, mut located)) in wanted.into_iter().enumerate() {
+            // The first pieces are read, so rotating them spreads the reads over all holders.
+            let first = turn.checked_rem(located.pieces.len()).unwrap_or(0);
+            located.pieces.rotate_left(first);
+            transfers.push(async move {
+                let is_stored = self.priority(id).scope(Box::pin(self.pull_piece(id, &located))).await?;
+                Ok::<_, FillError>((!is_stored).then_some(id))
+            });
         }
-        let stored: Vec<bool> = futures::stream::iter(transfers).buffered(CONCURRENT_PIECES).try_collect().await?;
-        let lost = wanted.iter().zip(stored).filter(|(_, is_stored)| !is_stored).map(|((id, _), _)| *id);
-        self.queue_repairs(by_group(lost)).await
+        let lost: Vec<_> = futures::stream::iter(transfers).buffer_unordered(CONCURRENT_PIECES).try_collect().await?;
+        self.queue_repairs(by_group(lost.into_iter().flatten())).await
     }
 
     /// Obtains and stores one piece. Returns false if the piece cannot be obtained.
     async fn pull_piece(&self, id: ChunkId, located: &Located) -> Result<bool, FillError> {
-        let (client, pace) = (self.world.client(), self.world.pace());
-        // `None` tells the budget that a transfer was incomplete, so that its duration does not count.
-        let outcome =
-            |result: Result<(), Option<FillError>>| result.map(|()| true).or_else(|error| error.map_or(Ok(false), Err));
+        let client = self.world.client();
         for (disk, piece) in &located.pieces {
             if piece.id != id {
                 continue;
             }
             self.require_space(piece.len)?;
-            let copy = async {
-                let data = read_piece(client, *disk, piece).await.map_err(|_| None)?;
-                self.store(vec![(id, data)]).await.map_err(Some)
-            };
-            if outcome(self.budget.transfer(pace, piece.len, piece.len, copy).await)? {
-                return Ok(true);
+            let _memory = self.admit(piece.len, piece.len).await;
+            if let Ok(data) = read_piece(client, *disk, piece).await {
+                return self.store(vec![(id, data)]).await.map(|()| true);
             }
         }
         let Some(len) = located.pieces.iter().map(|(_, piece)| longest_chunk(piece)).min() else { return Ok(false) };
         if located.readable_forms().is_empty() {
             return Ok(false);
         }
-        self.require_space(id.shard().map_or(len, |shard| len / shard.scheme().data() as u32))?;
-        let rebuild = async {
-            let chunk = read_chunk(client, id.chunk(), located).await.map_err(|_| None)?;
-            let data = off_thread(move || piece_of(id, chunk)).await.ok().flatten().ok_or(None)?;
-            self.store(vec![(id, data)]).await.map_err(Some)
+        let (data, parity) = id.shard().map_or((1, 1), |shard| (shard.scheme().data(), shard.scheme().parity()));
+        let piece_len = len / data as u32;
+        self.require_space(piece_len)?;
+        // Besides the shards that are read, decoding and encoding each create up to `parity` shards.
+        let mut memory = self.admit(len, piece_len.saturating_mul((data + 2 * parity) as u32)).await;
+        let chunk = match read_chunk(client, id.chunk(), located).await {
+            Ok(chunk) => chunk,
+            Err(DiskError::Busy) => return Err(FillError::SourcesBusy),
+            Err(_) => return Ok(false),
         };
-        outcome(self.budget.transfer(pace, len, len.saturating_mul(CODING_MEMORY_FACTOR), rebuild).await)
+        let Ok(Some(piece)) = off_thread(move || piece_of(id, chunk)).await else { return Ok(false) };
+        memory.shrink_to(piece_len as usize);
+        self.store(vec![(id, piece)]).await.map(|()| true)
+    }
+
+    /// Waits until the node's limits allow a transfer that reads `traffic` bytes, and holds `memory` bytes.
+    async fn admit(&self, traffic: u32, memory: u32) -> Reservation<'_> {
+        let reservation = self.window.reserve(memory).await;
+        self.world.pace().take(traffic).await;
+        reservation
+    }
+
+    /// Returns the priority of fetching `id`, by the other holders of its row that are up now.
+    fn priority(&self, id: ChunkId) -> Priority {
+        let Some(table) = self.map.layout.table(id.form()) else { return Priority::Repair };
+        let (row, needed) = (table.row_of(&id), id.shard().map_or(1, |shard| shard.scheme().data()));
+        let spare = spare_pieces(id.form(), row, |disk| disk != self.disk && self.world.client().is_up(disk));
+        if needed.saturating_add_signed(spare) >= row.slots.len() { Priority::Low } else { Priority::of_repair(spare) }
     }
 
     async fn store(&self, pieces: Vec<(ChunkId, Vec<Bytes>)>) -> Result<(), FillError> {

@@ -1,4 +1,4 @@
-//! Relocates one batch of pieces. Lookups, confirmations and releases take one call to each disk.
+//! Relocates one batch of pieces. Lookups, confirmations and releases are batched for each disk.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 use cairn_storage_api::client::{DiskError, MAX_PIECES, RepairService};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::{PieceInfo, Release};
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::memory;
 use cairn_storage_base::shard::{Trailer, trailer_offset};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, Table};
 use cairn_storage_erasure::locate::{Located, Search, locate};
 use futures::StreamExt;
 use futures::future::join_all;
-use tokio::time::Instant;
 
 use super::RangeDisk;
 use super::decide::{Facts, Place, Plan, bound_gives_form, frees_space, max_chunk_len};
@@ -24,6 +24,8 @@ const MEMORY_BYTES: usize = 32 << 20;
 const MAX_TRANSFERS: usize = 64;
 /// Chunks of at least this many bytes wait for the repair rate one by one, and the others of a batch together.
 const PACED_ALONE_BYTES: u32 = 1 << 20;
+/// The most pieces that one call verifies. A loaded hard disk must finish them within the call's timeout.
+const CONFIRMED_PER_CALL: usize = 32;
 /// The most unconfirmed pieces of a batch that are checked for read errors.
 const MAX_DIAGNOSED: usize = 16;
 /// The most unreadable chunks that are logged.
@@ -198,19 +200,17 @@ impl Batch<'_> {
         if bytes > 0 {
             pace.take(bytes).await;
         }
-        let (started, width) = (Instant::now(), concurrency(&jobs));
+        let width = concurrency(&jobs);
         let transfers = futures::stream::iter(jobs).map(|mut job| async move {
-            let result = self.transfer(&job).store(&job.plan.missing, &mut job.located).await;
+            // A plan that releases nothing restores missing pieces.
+            let priority = if job.plan.old.is_empty() { Priority::Repair } else { Priority::Low };
+            let result = priority.scope(self.transfer(&job).store(&job.plan.missing, &mut job.located)).await;
             if result.is_ok() && !job.plan.converts() {
                 metrics::counter!("cairn_chunks_repaired_total").increment(job.plan.missing.len() as u64);
             }
             (job, result)
         });
-        let results: Vec<_> = transfers.buffer_unordered(width).collect().await;
-        if bytes > 0 && results.iter().all(|(_, result)| result.is_ok()) {
-            pace.made(bytes, started.elapsed());
-        }
-        results
+        transfers.buffer_unordered(width).collect().await
     }
 
     fn transfer(&self, job: &Job) -> Transfer<'_> {
@@ -221,7 +221,13 @@ impl Batch<'_> {
     async fn confirm(&self, mut jobs: Vec<Job>) -> Vec<Job> {
         let places: Vec<Place> = jobs.iter().flat_map(|job| job.plan.target.iter().copied()).collect();
         let requests = places.iter().map(|(disk, id)| (*disk, *id, (*id, self.map.layout.assignment_epoch(id))));
-        let call = |disk: Arc<dyn RepairService>, pieces| async move { disk.ranges()?.confirm(pieces).await };
+        let call = |disk: Arc<dyn RepairService>, pieces: Vec<_>| async move {
+            let mut confirmed = Vec::new();
+            for part in pieces.chunks(CONFIRMED_PER_CALL) {
+                confirmed.extend(disk.ranges()?.confirm(part.to_vec()).await?);
+            }
+            Ok(confirmed)
+        };
         let confirmed = self.call_disks(requests.collect(), call).await;
         let failed: Vec<Place> = places.into_iter().filter(|place| !confirmed.contains(place)).collect();
         for (disk, id) in failed.into_iter().take(MAX_DIAGNOSED) {

@@ -83,8 +83,8 @@ impl Transfer<'_> {
         let mut near = located.clone();
         near.pieces.retain(|(disk, piece)| (*disk, piece.id) != (self.disk, self.piece.id));
         near.pieces.insert(0, (self.disk, self.piece));
-        if let Ok(data) = read_chunk(self.client, chunk, &near).await {
-            return Ok(data);
+        if let result @ (Ok(_) | Err(DiskError::Busy)) = read_chunk(self.client, chunk, &near).await {
+            return Ok(result?);
         }
         let mut map = self.map.clone();
         // Search for the shards of a forgotten scheme too. A search of all disks ignores the table's rows.

@@ -1,0 +1,62 @@
+//! Marks a task's disk operations as background work. The mark is task-local, and internal requests pass it on.
+
+tokio::task_local! {
+    static CURRENT: Option<Priority>;
+}
+
+/// The importance of background work, which sets its share of a disk that clients also use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Priority {
+    /// No redundancy is missing: rebalancing, conversion and verification.
+    Low,
+    /// A copy or shard is missing.
+    Repair,
+    /// One more failure would lose data.
+    Urgent,
+}
+
+impl Priority {
+    const ALL: [Self; 3] = [Self::Low, Self::Repair, Self::Urgent];
+
+    /// The priority of repairing a chunk that would survive the loss of `spare` more pieces.
+    pub fn of_repair(spare: isize) -> Self {
+        if spare > 0 { Self::Repair } else { Self::Urgent }
+    }
+
+    /// The fraction of a disk's time that work of this priority may take from clients.
+    pub fn share(self) -> f64 {
+        match self {
+            Self::Low => 0.2,
+            Self::Repair => 0.4,
+            Self::Urgent => 0.8,
+        }
+    }
+
+    /// The name in internal requests and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Low => "low",
+            Self::Repair => "repair",
+            Self::Urgent => "urgent",
+        }
+    }
+
+    pub fn parse(name: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|priority| priority.name().as_bytes() == name)
+    }
+
+    /// Returns the priority of the current task, or `None` if it is not background work.
+    pub fn current() -> Option<Self> {
+        CURRENT.try_with(|priority| *priority).ok()?
+    }
+
+    /// Makes this the current priority while `future` is polled. Spawned tasks do not inherit it.
+    pub fn scope<F: Future>(self, future: F) -> impl Future<Output = F::Output> {
+        Self::scope_if(Some(self), future)
+    }
+
+    /// Like [`Priority::scope`], where `None` stands for a client's request.
+    pub fn scope_if<F: Future>(priority: Option<Self>, future: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(priority, future)
+    }
+}
