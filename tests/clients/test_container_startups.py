@@ -70,10 +70,10 @@ def test_a_public_startup_needs_only_its_recorded_change(container, name):
     check_startup(container, startup | startup.get("change", {}))
 
 
-def test_the_manual_counts_the_startups_that_need_no_change():
-    unchanged = sum("change" not in startup for startup in STARTUPS.values())
+def test_the_manual_names_the_only_change_that_startups_need():
+    assert all(startup["change"] == {"keys": "root"} for startup in STARTUPS.values() if "change" in startup)
     text = " ".join(section("guide/install.md", "Replace MinIO in a compose file").split())
-    assert re.search(rf"Of {len(STARTUPS)} start-ups [^.]* {unchanged} need no other change", text)
+    assert "Set root's keys" in text
 
 
 def test_a_shell_startup_gets_its_buckets_and_keys_and_drops_privileges(container):
