@@ -98,6 +98,7 @@ fn disk_count(command: &Command) -> usize {
     let patterns = match command {
         Command::Server(server) => &server.directories,
         Command::Storage(node) => &node.directories,
+        Command::Restore(restore) => &restore.directories,
         _ => return 0,
     };
     directories::expand(patterns).map_or(0, |directories| directories.len())

@@ -62,6 +62,9 @@ def test_a_cluster_is_degraded_and_names_the_remedy_until_its_chunks_are_back(sm
     report = status(site)
     assert (report["health"], report["condition"], report["queued_repairs"]) == ("degraded", "restoring", 0)
 
+    for setting in (["--redundancy", "4+2"], ["--failures", "2"]):
+        assert "cannot change" in site.cairn("restore", *small.words, "--chunks", *setting, ok=False)
+
     site.s3.delete_object(Bucket="bucket", Key="deleted")
     site.s3.put_object(Bucket="bucket", Key="new", Body=content(MIB, "new"))
     report = site.cairn("restore", *small.words, "--chunks", "--workers", "2", "--json")
@@ -94,6 +97,7 @@ def test_a_damaged_repository_leaves_the_cluster_degraded_until_the_loss_is_heal
 
     if flag == "--abandon":
         shutil.rmtree(damaged.path)
+        words.append("--yes")
     assert site.cairn(*words, flag, "--json")["lost_chunks"] == 1
     assert status(site)["health"] == "degraded"
     eventually(lambda: "data-lost" in problems(site))

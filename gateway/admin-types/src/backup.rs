@@ -25,6 +25,8 @@ bodies! {
         pub complete: u64,
         /// The number of chunks that are readable, but have a piece on a disk that does not respond.
         pub unchecked: u64,
+        /// The ids of the needed chunks that lack a piece which repair can rebuild.
+        pub degraded: Vec<String>,
         /// The ids of the other chunks, unless only deleted objects refer to them.
         pub incomplete: Vec<String>,
         /// The `after` of the next page.

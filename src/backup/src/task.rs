@@ -38,7 +38,8 @@ pub(crate) async fn retry_if<T, F: Future<Output = Result<T>>>(
     request().await
 }
 
-pub(crate) fn is_transient(status: StatusCode) -> bool {
+/// Whether a request that failed with `status` is worth repeating.
+pub fn is_transient(status: StatusCode) -> bool {
     let is_permanent = matches!(status, StatusCode::NOT_IMPLEMENTED | StatusCode::INSUFFICIENT_STORAGE);
     status == StatusCode::TOO_MANY_REQUESTS || (status.is_server_error() && !is_permanent)
 }

@@ -25,6 +25,7 @@ const NOT_FOR_OBJECTS: [&str; 8] =
 #[command(
     group(ArgGroup::new("what").required(true).args(["directories", "bucket", "damaged", "chunks"])),
     group(ArgGroup::new("objects").multiple(true).args(["key", "prefix", "to"]).conflicts_with_all(NOT_FOR_OBJECTS)),
+    group(ArgGroup::new("asking").multiple(true).args(["key", "prefix", "to", "abandon"])),
     override_usage = "cairn restore [OPTIONS] --key-file <FILE> <SOURCE> <DIR>...\n       \
                       cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --chunks\n       \
                       cairn restore [OPTIONS] --key-file <FILE> <SOURCE> --bucket <NAME> [--key <KEY> | --prefix <FOLDER>] [--to <DIR>]\n       \
@@ -189,8 +190,9 @@ pub struct ObjectOptions {
     #[arg(conflicts_with = "skip_existing")]
     pub(crate) overwrite: bool,
 
-    /// Do not ask which backup to use, or before replacing.
-    #[arg(long, requires = "objects", conflicts_with_all = NOT_FOR_OBJECTS, help_heading = OBJECTS)]
+    /// Do not ask which backup to use, or before replacing or abandoning.
+    #[arg(long, requires = "asking", help_heading = OBJECTS)]
+    #[arg(conflicts_with_all = ["directories", "metadata_only", "workers", "damaged", "owner", "keep_lifecycle"])]
     pub(crate) yes: bool,
 
     /// Show the totals, and change nothing.

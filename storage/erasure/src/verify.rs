@@ -1,6 +1,7 @@
 //! Has disks read and verify their own pieces. No data leaves the nodes.
 
 use cairn_storage_api::client::{Client, DiskError};
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::types::{ChunkId, DiskId};
 use futures::future::join_all;
 
@@ -32,11 +33,12 @@ async fn verify_on_disk(client: &Client, pieces: &[(DiskId, ChunkId)]) -> Vec<Ve
 
 async fn verify_piece(client: &Client, disk: DiskId, id: ChunkId) -> Result<(), DiskError> {
     let service = client.repair_disk(disk).ok_or_else(|| DiskError::Unavailable("the disk is down".to_owned()))?;
-    for _ in 0..BUSY_ATTEMPTS {
+    for _ in 1..BUSY_ATTEMPTS {
         match service.verify(id).await {
             Err(DiskError::Busy) => {}
             result => return result,
         }
     }
-    Err(DiskError::Busy)
+    // A background read times out on a slow bad sector, which would make the disk seem down.
+    Priority::scope_if(None, async { service.verify(id).await }).await
 }

@@ -2,15 +2,16 @@
 //! the incomplete chunks. The restore ends with a pass that finds none that the repository has, so resuming needs no
 //! saved position.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, bail};
 use bytes::Bytes;
 use cairn_cli_backup::contents::Damage;
 use cairn_cli_backup::progress::Progress;
 use cairn_cli_backup::repository::{ChunkQueue, Fault, Index, Repository};
-use cairn_cli_backup::task::{retry, spawned};
+use cairn_cli_backup::task::{is_transient, retry, spawned};
 use cairn_cli_common::endpoint::Endpoint;
+use cairn_cli_common::errln;
 use cairn_gateway_admin::api::restore::cluster::{check_chunks, end_restore};
 use cairn_gateway_admin::api::restore::offline::status_of;
 use cairn_gateway_admin_types::backup::ChunkPage;
@@ -29,6 +30,8 @@ const CONCURRENT_GROUPS: usize = 4;
 const MAX_PASSES: u32 = 6;
 /// The pause after a pass that found nothing to store, but could not reach a disk.
 const UNCHECKED_PAUSE: Duration = Duration::from_secs(3);
+/// How long a request to a running cluster is repeated. This outlasts the reboot of a node.
+const OUTAGE_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// The cluster that receives the chunks.
 pub enum Target<'a> {
@@ -44,6 +47,8 @@ pub struct Totals {
     /// The chunks that this run stored, and their size.
     pub stored: u64,
     pub bytes: u64,
+    /// Whether the last pass left chunks to repair, or may have missed a loss because the cluster map changed.
+    pub needs_audit: bool,
 }
 
 impl<'a> Target<'a> {
@@ -63,44 +68,67 @@ impl<'a> Target<'a> {
     ) -> Result<Totals> {
         // The check does not return lengths, so its progress is an estimate.
         let estimate = |chunks: u64| chunks.saturating_mul(index.chunk_bytes / index.chunks.max(1));
-        let mut totals = Totals::default();
+        let (mut totals, mut was_stalled) = (Totals::default(), false);
         for _ in 0..MAX_PASSES {
             let (mut queue, mut complete, mut incomplete, mut unchecked) = (ChunkQueue::default(), 0, 0, 0);
             let progress = Progress::new("Checking the disks", Some(index.chunk_bytes));
+            let (mut degraded, epoch) = (ChunkQueue::default(), self.epoch().await?);
             let mut pages = self.check(groups, false);
             while let Some(page) = pages.try_next().await? {
                 page.incomplete.iter().try_for_each(|id| queue.push(repository, id.parse()?))?;
+                page.degraded.iter().try_for_each(|id| degraded.push(repository, id.parse()?))?;
+                let listed = (page.incomplete.len() + page.degraded.len()) as u64;
                 complete += page.complete;
-                incomplete += page.incomplete.len() as u64;
+                incomplete += listed;
                 unchecked += page.unchecked;
-                progress.add(estimate(page.complete + page.unchecked + page.incomplete.len() as u64));
+                progress.add(estimate(page.complete + page.unchecked + listed));
             }
             drop(progress);
 
             let (progress, stored_before) =
                 (Progress::new("Storing chunks", Some(estimate(incomplete))), totals.stored);
-            let copy = |id| async move { anyhow::Ok((id, self.copy(repository, id).await)) };
-            let mut copies = stream::iter(queue.ordered()?).map_ok(copy).try_buffer_unordered(workers);
-            while let Some((id, copied)) = copies.try_next().await? {
+            let copy =
+                |(id, is_recoverable)| async move { anyhow::Ok((id, is_recoverable, self.copy(repository, id).await)) };
+            let missing = stream::iter(queue.ordered()?).map_ok(|id| (id, false));
+            let recoverable = stream::iter(degraded.ordered()?).map_ok(|id| (id, true));
+            let mut copies = missing.chain(recoverable).map_ok(copy).try_buffer_unordered(workers);
+            while let Some((id, is_recoverable, copied)) = copies.try_next().await? {
                 match copied {
                     Ok(len) => {
                         progress.add(len);
                         totals.stored += 1;
                         totals.bytes += len;
                     }
+                    // A client may have written the chunk since the backup.
+                    Err(error) if is_recoverable && error.is::<Fault>() => {}
                     Err(error) => damage.add_chunk(id.group, id.hash, error.downcast::<Fault>()?)?,
                 }
             }
             match (totals.stored - stored_before, unchecked) {
-                (0, 0) => return Ok(Totals { complete, ..totals }),
+                (0, 0) => {
+                    let needs_audit = incomplete > 0 || self.epoch().await? != epoch;
+                    return Ok(Totals { complete, needs_audit, ..totals });
+                }
+                (0, _) if was_stalled => break,
                 (0, _) => tokio::time::sleep(UNCHECKED_PAUSE).await,
                 _ => {}
             }
+            was_stalled = totals.stored == stored_before;
         }
         bail!(
             "some disks are down or keep failing to store chunks; check that each works and has free space, then \
              repeat the restore"
         )
+    }
+
+    async fn epoch(&self) -> Result<u64> {
+        match self {
+            Self::Local(client, _) => Ok(client.map().epoch.0),
+            Self::Remote(endpoint) => {
+                let status = || retry(api::retry_status, || endpoint.call(routes::status()));
+                Ok(outlast_outage(status).await?.epoch)
+            }
+        }
     }
 
     /// Ends the restore. Unless it `is_complete`, first queues the missing chunks for repair, and returns their number.
@@ -139,7 +167,7 @@ impl<'a> Target<'a> {
             Self::Remote(endpoint) => {
                 let call =
                     || routes::check_restore(&group.to_string()).with_some("after", after).flag("repair", repair);
-                retry(api::retry_status, || endpoint.call_long(call())).await
+                outlast_outage(|| retry(api::retry_status, || endpoint.call_long(call()))).await
             }
         }
     }
@@ -150,9 +178,22 @@ impl<'a> Target<'a> {
         let len = bytes.len() as u64;
         match self {
             Self::Local(_, data) => spawned(Box::pin(store_locally(data.clone(), id, bytes))).await?,
-            Self::Remote(endpoint) => api::put_chunk(endpoint, id, bytes).await?,
+            Self::Remote(endpoint) => outlast_outage(|| api::put_chunk(endpoint, id, bytes.clone())).await?,
         }
         Ok(len)
+    }
+}
+
+/// Repeats `request`, which has its own backoff, after transient errors until [`OUTAGE_TIMEOUT`].
+async fn outlast_outage<T, F: Future<Output = Result<T>>>(request: impl Fn() -> F) -> Result<T> {
+    let begun = Instant::now();
+    loop {
+        match Box::pin(request()).await {
+            Err(error) if api::retry_status(&error).is_none_or(is_transient) && begun.elapsed() < OUTAGE_TIMEOUT => {
+                errln!("warning: {error:#}; retrying");
+            }
+            result => return result,
+        }
     }
 }
 

@@ -158,13 +158,15 @@ async fn fill(
 
     summary.metadata_only = arguments.metadata_only;
     let (target, groups) = (Target::local(&client), Vec::from_iter(client.map().metadata_groups()));
+    let mut needs_audit = false;
     if !summary.metadata_only {
         let workers = arguments.workers(new.directories.len());
-        summary.chunks = Box::pin(target.fill(&groups, (repository, index), workers, &mut damage)).await?.complete;
+        let totals = Box::pin(target.fill(&groups, (repository, index), workers, &mut damage)).await?;
+        (summary.chunks, needs_audit) = (totals.complete, totals.needs_audit);
     }
     summary.not_restored = report_losses(repository, index, &damage, arguments.allow_missing).await?;
     if !summary.metadata_only {
-        target.end(&groups, damage.is_empty()).await?;
+        target.end(&groups, damage.is_empty() && !needs_audit).await?;
     }
     let (root, is_new) = secrets::root_credentials(node).await?;
     (summary.root_access_key, summary.is_root_new) = (root.access_key.clone(), is_new);

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::contents::Damage;
 use cairn_cli_backup::repository::Repository;
-use cairn_cli_common::confirm::count;
+use cairn_cli_common::confirm::{confirm_async, count, must_ask};
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{errln, json::show, outln};
 use cairn_gateway_admin_types::routes;
@@ -37,13 +37,21 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
     }
     let status = endpoint.call(routes::status()).await?;
     let groups = api::metadata_groups(endpoint, &status)?;
+    ensure!(
+        arguments.redundancy.is_none_or(|form| form.to_string() == status.redundancy)
+            && arguments.failures.is_none_or(|failures| failures == status.failures),
+        "--chunks cannot change the cluster's redundancy ({}) or failures ({}); use `cairn config set`, or omit \
+         --redundancy and --failures and their variables",
+        status.redundancy,
+        status.failures
+    );
     ensure_fits(&status, index.chunk_bytes, &endpoint.flags())?;
 
     let (workers, mut damage) = (arguments.workers(status.disks.len()), Damage::default());
-    let Totals { complete, stored, bytes } =
+    let Totals { complete, stored, bytes, needs_audit } =
         Box::pin(Target::Remote(endpoint).fill(&groups, (repository, &index), workers, &mut damage)).await?;
     report_losses(repository, &index, &damage, arguments.allow_missing).await?;
-    let lost = Target::Remote(endpoint).end(&groups, damage.is_empty()).await?;
+    let lost = Target::Remote(endpoint).end(&groups, damage.is_empty() && !needs_audit).await?;
     let report =
         json!({ "backup": backup, "chunks": complete, "restored": stored, "bytes": bytes, "lost_chunks": lost });
     show(endpoint, &report, || {
@@ -57,8 +65,12 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
 }
 
 /// Ends the restore without a repository. Deletes nothing, so `--damaged` can still supply the chunks.
-pub async fn abandon(endpoint: &Endpoint) -> Result<()> {
+pub async fn abandon(endpoint: &Endpoint, yes: bool) -> Result<()> {
     let backup = awaited_backup(endpoint).await?;
+    if must_ask(yes) {
+        confirm_async(format!("This ends the restore of backup {backup} for good. Missing chunks count as lost."))
+            .await?;
+    }
     let groups = api::metadata_groups(endpoint, &endpoint.call(routes::status()).await?)?;
     let lost = Target::Remote(endpoint).end(&groups, false).await?;
     show(endpoint, &json!({ "backup": backup, "lost_chunks": lost }), || {

@@ -1,5 +1,7 @@
 //! Finds the chunks that a restored cluster lacks, and ends its restore.
 
+use std::collections::HashSet;
+
 use cairn_gateway_admin_types::backup::ChunkPage;
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
@@ -41,10 +43,13 @@ async fn check(client: &Client, group: GroupId, after: Option<&str>, repair: boo
     for (id, located) in ids.iter().zip(locate(client, &map, &ids, Search::Rows).await) {
         if map.layout.uses_ranges() && located.pieces.is_empty() { incomplete.push(id.hash) } else { present.push(*id) }
     }
-    let (mut complete, mut unchecked) = (0, 0);
+    let (mut complete, mut unchecked, mut recoverable) = (0, 0, HashSet::new());
     for copies in copies::locate(client, &map, &present, false).await {
         match fsck::problem(&copies) {
-            Some(_) => incomplete.push(copies.chunk.hash),
+            Some(_) => {
+                incomplete.push(copies.chunk.hash);
+                recoverable.extend(copies.is_recoverable().then_some(copies.chunk.hash));
+            }
             None if copies.has(PieceState::Unreachable) => unchecked += 1,
             None => complete += 1,
         }
@@ -55,8 +60,9 @@ async fn check(client: &Client, group: GroupId, after: Option<&str>, repair: boo
         let command = Command::QueueRepair { hashes: incomplete.clone(), known: Vec::new() };
         client.submit(group, command).await?.map_err(unexpected_rejection)?;
     }
-    let incomplete = incomplete.into_iter().map(|hash| ChunkId { group, hash }.to_string()).collect();
-    Ok(ChunkPage { complete, unchecked, incomplete, next })
+    let (degraded, incomplete) = incomplete.into_iter().partition(|hash| recoverable.contains(hash));
+    let to_ids = |hashes: Vec<_>| hashes.into_iter().map(|hash| ChunkId { group, hash }.to_string()).collect();
+    Ok(ChunkPage { complete, unchecked, degraded: to_ids(degraded), incomplete: to_ids(incomplete), next })
 }
 
 /// Removes the record of an unfinished restore, if there is one.
