@@ -23,15 +23,16 @@ use crate::powercut::volume::Volume;
 const TIMEOUT: Duration = Duration::from_secs(180);
 const BUCKET: &str = "repair";
 const CHUNK_LEN: u64 = 8 << 20;
-/// The bytes that a client reads or writes in one request.
-const REQUEST_LEN: u64 = 256 << 10;
+/// The length of each copy or shard of a client's object. It is written past the page cache, so the GET reads the disk.
+const PIECE_LEN: usize = 256 << 10;
 
 /// Three servers. The first disk of the first one is the one that is emptied.
 struct Rig {
     cluster: Cluster,
     servers: Vec<S3>,
     disks: Vec<PathBuf>,
-    chunks: u64,
+    /// How many pieces are needed to read a chunk.
+    data_pieces: usize,
     requests: Cell<u64>,
 }
 
@@ -68,14 +69,13 @@ impl Rig {
         cluster.wait_until_healthy(TIMEOUT).await;
         cluster.restart_gateway().await;
         servers[1].create_bucket(BUCKET).await;
-        Self { cluster, servers, disks, chunks: 0, requests: Cell::new(0) }
+        Self { cluster, servers, disks, data_pieces: if has_shards { 4 } else { 1 }, requests: Cell::new(0) }
     }
 
-    async fn store(&mut self, chunks: u64) {
+    async fn store(&self, chunks: u64) {
         for key in 0..chunks {
             self.servers[1].put(BUCKET, &key.to_string(), body(key, CHUNK_LEN as usize)).await;
         }
-        self.chunks = chunks;
         self.cluster.wait_until_healthy(TIMEOUT).await;
     }
 
@@ -112,19 +112,16 @@ impl Rig {
         (Instant::now(), rebuilt().await)
     }
 
-    /// Sends a PUT one time in four, and otherwise a GET of a range that was not read recently.
-    async fn request(&self) {
+    /// Puts an object and gets it, and returns both latencies. Reading old objects would have the repair queue rebuild
+    /// all of so small a disk.
+    async fn put_and_get(&self) -> [Duration; 2] {
         let number = self.requests.replace(self.requests.get() + 1);
-        let s3 = &self.servers[number as usize % 3];
-        if number.is_multiple_of(4) {
-            return s3.put(BUCKET, &format!("new{number}"), body(u64::MAX - number, REQUEST_LEN as usize)).await;
-        }
-        // A prime stride visits every range once.
-        let at = number * 1_009 * REQUEST_LEN % (self.chunks * CHUNK_LEN);
-        let (path, start) = (format!("/{BUCKET}/{}", at / CHUNK_LEN), at % CHUNK_LEN);
-        let range = format!("bytes={start}-{}", start + REQUEST_LEN - 1);
-        let response = s3.send_with("GET", &path, "", &[("range", &range)], Vec::new()).await.expect("a response");
-        assert_eq!(response.bytes().await.expect("a body").len() as u64, REQUEST_LEN);
+        let (s3, key) = (&self.servers[number as usize % 3], format!("new{number}"));
+        let (bytes, started) = (body(u64::MAX - number, self.data_pieces * PIECE_LEN), Instant::now());
+        s3.put(BUCKET, &key, bytes).await;
+        let stored = Instant::now();
+        assert_eq!(s3.get(BUCKET, &key).await.map(|bytes| bytes.len()), Some(self.data_pieces * PIECE_LEN));
+        [stored - started, stored.elapsed()]
     }
 
     /// Runs `clients` for as long as `work` takes. Returns its result and their sorted latencies.
@@ -133,9 +130,7 @@ impl Rig {
         let client = async |_| {
             let mut latencies = Vec::new();
             while !is_done.get() {
-                let started = Instant::now();
-                self.request().await;
-                latencies.push(started.elapsed());
+                latencies.extend(self.put_and_get().await);
             }
             latencies
         };
@@ -154,8 +149,7 @@ async fn in_full_the_disks_of_other_nodes_tell_repair_from_clients() {
     rig.store(3).await;
     let on_sources = async |rig: &Rig| rig.metric(1, SAMPLE).await + rig.metric(2, SAMPLE).await;
     let before = on_sources(&rig).await;
-    rig.request().await;
-    rig.request().await;
+    rig.put_and_get().await;
     assert!(on_sources(&rig).await <= before);
     rig.empty_first_disk().await;
     rig.cluster.restart(0);
@@ -164,13 +158,13 @@ async fn in_full_the_disks_of_other_nodes_tell_repair_from_clients() {
 }
 
 async fn measure(has_shards: bool, clients: usize, slowdown: u32) {
-    let (chunks, pieces_per_chunk) = if has_shards { (192, 4) } else { (64, 1) };
+    let chunks = if has_shards { 192 } else { 64 };
     let mut rig = Rig::start(has_shards).await;
     let directories: Vec<_> = rig.disks.iter().map(|disk| disk.join("chunks/segments")).collect();
     let mount = |volume, at: &PathBuf| Mounted::mount(volume, at).expect("file systems can be mounted");
     let mut volumes: Vec<_> = directories.iter().map(|at| mount(Volume::default(), at)).collect();
     rig.store(chunks).await;
-    let total = (chunks * CHUNK_LEN / pieces_per_chunk) as f64;
+    let total = (chunks * CHUNK_LEN / rig.data_pieces as u64) as f64;
     // Restart with empty caches.
     rig.empty_first_disk().await;
     rig.cluster.terminate(1).await;

@@ -161,6 +161,20 @@ async fn the_rebuild_of_a_missing_index_resumes_after_a_power_failure() {
 }
 
 #[tokio::test]
+async fn a_partial_index_is_not_resumed_with_other_segments() {
+    let (dir, disk, store) = filled().await;
+    close(store).await;
+    std::fs::remove_dir_all(index_path(dir.path())).unwrap();
+    disk.crash_after(1 + 3 * 3);
+    assert!(ChunkStore::open(dir.path(), options(&disk)).is_err());
+    let disk = disk.crash();
+    disk.remove(disk.list().unwrap().into_iter().min().unwrap()).unwrap();
+    let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
+    assert_eq!(disk.syncs(), 2 * 5, "all five segments were read");
+    close(store).await;
+}
+
+#[tokio::test]
 async fn a_partial_index_is_not_resumed_after_the_store_was_used() {
     let (dir, disk, store) = filled().await;
     close(store).await;

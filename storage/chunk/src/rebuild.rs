@@ -1,7 +1,7 @@
 //! Rebuilds a lost or damaged chunk index from the headers of the segments' records.
 //!
 //! The new index is built beside its final path and then renamed, so an interrupted rebuild leaves no partial index.
-//! The rebuild of a missing index resumes at the next start, because nothing can have changed the segments meanwhile.
+//! The rebuild of a missing index resumes at the next start, unless the list of segments has changed meanwhile.
 //!
 //! A record's bytes are read only where a crash may have torn them: in the two newest segments, around holes, and on a
 //! file system that cannot punch holes. A bad block with an all-zero sector counts as an interrupted write, and its
@@ -20,7 +20,7 @@ use crate::index::Index;
 use crate::recover::{Payloads, Report, StoreDir, recover};
 use crate::segments::Segments;
 
-/// An empty file in a partial index that was begun while the store had no index.
+/// A file in a partial index that was begun while the store had no index. It lists the segments.
 const RESUMABLE: &str = "RESUMABLE";
 
 /// The default path of the chunk index of the disk at `disk`.
@@ -88,14 +88,17 @@ pub fn replace_index(
 ) -> Result<Report, ChunkError> {
     let (old, new) = (path.with_extension("old"), path.with_extension("new"));
     remove_dir(&old)?;
-    if !new.join(RESUMABLE).exists() {
-        remove_dir(&new)?;
+    let mut numbers = segments.dir().list().map_err(ChunkError::io("failed to list the segment directory"))?;
+    numbers.sort_unstable();
+    let marker: Vec<u8> = numbers.into_iter().flat_map(u64::to_le_bytes).collect();
+    if !std::fs::read(new.join(RESUMABLE)).is_ok_and(|found| found == marker) {
+        discard_partial(path)?;
     }
     // Without hole punching, the torn records of earlier crashes remain in any segment.
     let payloads = if can_punch(&store.root) == Some(true) { Payloads::Doubtful } else { Payloads::All };
     let built = Index::open(&new, options).and_then(|index| {
         if !path.exists() {
-            durable::write_atomic(&new.join(RESUMABLE), &[], durable::PRIVATE)
+            durable::write_atomic(&new.join(RESUMABLE), &marker, durable::PRIVATE)
                 .map_err(ChunkError::io(format!("failed to create a file in {}", new.display())))?;
         }
         let report = recover(&index, segments, options, payloads)?.0;

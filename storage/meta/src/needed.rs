@@ -1,7 +1,6 @@
 //! Distinguishes chunks that an object or upload needs from chunks that only deleted manifests still reference.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
 
 use cairn_storage_api::meta::query::Answer;
 use cairn_storage_api::meta::record::Body;
@@ -17,8 +16,6 @@ use crate::view::View;
 const MAX_HASHES: usize = 10_000;
 /// The most chunk references that one query examines, and separately the most deleted manifests and pages.
 const BUDGET: usize = 20_000;
-/// The time for the deleted manifests. Each may cost a seek, and the query must not time out.
-const TIME_BUDGET: Duration = Duration::from_secs(1);
 
 /// Evaluates `Query::Needed`. A chunk whose examination exceeds the budget counts as needed.
 pub(crate) fn needed(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Answer, MetaError> {
@@ -57,7 +54,7 @@ pub(crate) fn needed(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Answer, Met
 fn subtract_deleted_holders(view: &View<'_>, holders: &mut HashMap<ManifestId, u64>) -> Result<(), MetaError> {
     let state = view.load::<GroupState>(&view.keys.state())?.unwrap_or_default();
     let range = view.keys.garbage_before(state.garbage_from_ms, UnixMillis::MAX);
-    let (mut budget, begun) = (BUDGET, Instant::now());
+    let mut budget = BUDGET;
     view.scan_back(&range, |key, _| {
         budget -= 1;
         let (_, id) = timed(key).ok_or_else(|| MetaError::corrupt("garbage entry", key))?;
@@ -74,7 +71,7 @@ fn subtract_deleted_holders(view: &View<'_>, holders: &mut HashMap<ManifestId, u
                 Ok(())
             })?;
         }
-        Ok(budget > 0 && !holders.is_empty() && begun.elapsed() < TIME_BUDGET)
+        Ok(budget > 0 && !holders.is_empty())
     })
 }
 

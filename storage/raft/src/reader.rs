@@ -26,6 +26,8 @@ use crate::store::StateMachineStore;
 const QUICK_PREFETCH: Duration = Duration::from_millis(100);
 /// A job is cancelled this long after the last request for it arrived.
 const JOB_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a job runs before it first yields to the waiting ones.
+const FIRST_TURN: Duration = Duration::from_secs(3);
 /// The most jobs that exist, and that run. Each holds a copy of its command.
 const MAX_JOBS: usize = 64;
 const MAX_RUNNING_JOBS: usize = 2;
@@ -116,8 +118,15 @@ impl Reader {
         let operation = envelope.operation;
         let abandoned = async { while timeout(JOB_IDLE_TIMEOUT, job.requested.notified()).await.is_ok() {} };
         let prefetch = async {
-            let _permit = self.running_jobs.acquire().await;
-            self.dry_run(envelope).await;
+            // Each turn starts over on cached rows. The turns grow, so that a job ends even if its rows were evicted.
+            let mut turn = FIRST_TURN;
+            loop {
+                let _permit = self.running_jobs.acquire().await;
+                if timeout(turn, self.dry_run(envelope.clone())).await.is_ok() {
+                    break;
+                }
+                turn += FIRST_TURN / 4;
+            }
         };
         tokio::select! {
             biased;

@@ -112,3 +112,18 @@ async fn a_prefetch_stops_when_its_command_is_not_repeated() {
     store.until(2, 0).await;
     assert!(reader.jobs.lock().is_empty());
 }
+
+#[tokio::test]
+async fn long_prefetches_yield_their_permits() {
+    let (_dir, store, reader) = start().await;
+    let (reader, envelopes) = (&reader, [envelope(1, 0), envelope(2, 0)]);
+    let requests = envelopes.iter().map(|envelope| async move { while reader.prefetch(envelope).await.is_err() {} });
+    let waiting = async {
+        store.until(2 * MAX_RUNNING_JOBS, MAX_RUNNING_JOBS).await;
+        assert!(timeout(5 * FIRST_TURN, reader.running_jobs.acquire()).await.is_ok());
+    };
+    tokio::select! {
+        _ = join_all(requests) => unreachable!(),
+        () = waiting => {}
+    }
+}

@@ -27,7 +27,7 @@ impl Priority {
     pub fn share(self) -> f64 {
         match self {
             Self::Low => 0.2,
-            Self::Repair => 0.4,
+            Self::Repair => 0.5,
             Self::Urgent => 0.8,
         }
     }

@@ -43,7 +43,7 @@ async fn a_quiescent_group_serves_reads_and_accepts_a_command_at_the_first_attem
     assert!(process.holds(0).await);
     let envelope = envelope(1, 0);
     let encoded = codec::encode_envelope(&envelope).unwrap();
-    leader(&process).propose(envelope, encoded).await.unwrap().unwrap();
+    leader(&process).propose(envelope, encoded, cairn_storage_base::types::Level::NEWEST).await.unwrap().unwrap();
     assert!(process.holds(1).await);
     assert_eq!(leader(&process).leads(), Some(term));
     process.replicas.shutdown().await;

@@ -293,7 +293,7 @@ impl RaftNetworkV2<Consensus> for Connection {
         let found = self.registry.upgrade().and_then(|registry| {
             let sender = registry.replicas(group).iter().find(|sender| sender.disk.disk() == self.from)?.clone();
             let hold = sender.log.holds().begin(replica, meta.last_log_id.as_ref().map_or(0, LogId::index));
-            let level = registry.transport.as_ref().map_or(Level::NEWEST, |transport| transport.level());
+            let level = registry.level();
             Some((Arc::downgrade(&sender.disk), hold, level, registry.snapshot_frames.clone()))
         });
         let (disk, hold, level, budget) = found.ok_or_else(|| unreachable("the sending replica is not running"))?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query, Rejection, StoreError};
-use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
+use cairn_storage_base::types::{DiskId, GroupId, Level, ReplicaId};
 use futures::FutureExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::WaitError;
@@ -147,10 +147,15 @@ impl Replica {
         &self,
         envelope: Envelope,
         encoded: Bytes,
+        level: Level,
     ) -> Result<Result<Outcome, Rejection>, RequestFailure> {
         self.check_space_for_command(&envelope.command)?;
         if self.store.needs_prefetch(&envelope.command) {
-            Box::pin(self.reader.prefetch(&envelope)).await?;
+            let prefetched = Box::pin(self.reader.prefetch(&envelope)).await;
+            // Gateways from before level 6 do not repeat a command after `Busy`.
+            if level >= Level::V6 {
+                prefetched?;
+            }
         }
         self.wake().await;
         match self.proposer.propose(envelope, encoded).await {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cairn_storage_api::meta::StoreError;
 use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
-use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
+use cairn_storage_base::types::{ClusterId, DiskId, GroupId, Level, ReplicaId};
 use futures::future::BoxFuture;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::{Mutex, RwLock};
@@ -113,6 +113,11 @@ struct DiskTasks {
 impl Inner {
     pub(crate) fn replicas(&self, group: GroupId) -> Arc<[Arc<Replica>]> {
         self.groups.read().get(&group).map(|group| group.replicas.clone()).unwrap_or_default()
+    }
+
+    /// Returns the cluster's active level. Without a transport, there is no older process to consider.
+    pub(crate) fn level(&self) -> Level {
+        self.transport.as_ref().map_or(Level::NEWEST, |transport| transport.level())
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Replica>> {

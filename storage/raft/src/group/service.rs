@@ -11,7 +11,7 @@ use cairn_storage_api::meta::backup::ExportAnswer;
 use cairn_storage_api::meta::{Answer, Envelope, Query};
 use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::timer;
-use cairn_storage_base::types::{DiskId, GroupId, MAX_COMMAND_LEN, ReplicaId};
+use cairn_storage_base::types::{DiskId, GroupId, Level, MAX_COMMAND_LEN, ReplicaId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::raft::TransferLeaderRequest;
@@ -177,7 +177,7 @@ impl Replicas {
                         Some(envelope) => envelope,
                         None => codec::decode_envelope(&encoded).map_err(refused)?,
                     };
-                    let proposed = leader.propose(envelope, encoded.clone());
+                    let proposed = leader.propose(envelope, encoded.clone(), self.inner.level());
                     match attempts.wait_for(&leader, proposed).await {
                         Ok(result) => return Ok(result),
                         Err(missed) => missed,
@@ -321,7 +321,7 @@ impl Replicas {
                 Reply::Query(Box::new(target.export_frame(&query).await))
             }
             Body::Command(_) | Body::Query(_) | Body::AddLearner { .. } | Body::SetVoters(_) => {
-                serve_request(target, &replicas, message.body).await
+                serve_request(target, &replicas, message.body, self.inner.level()).await
             }
             body => serve_peer(target, body).await.unwrap_or_else(|error| Reply::Unavailable(error.to_string())),
         }
@@ -448,7 +448,7 @@ async fn watch_users(leader: &Replica, known: u64) -> Result<Answer, RequestFail
 
 /// Serves a remote command, query or membership change if a local replica leads the group; otherwise replies
 /// `NotLeader`.
-async fn serve_request(target: &Replica, replicas: &[Arc<Replica>], body: Body) -> Reply {
+async fn serve_request(target: &Replica, replicas: &[Arc<Replica>], body: Body, level: Level) -> Reply {
     // Any local leader will do, even if it is not the addressed replica.
     let Some(leader) = leader_of(replicas) else {
         return Reply::NotLeader(target.known_leader().map(|(_, replica, disk)| (replica, disk)));
@@ -457,7 +457,7 @@ async fn serve_request(target: &Replica, replicas: &[Arc<Replica>], body: Body) 
         Body::Command(encoded) => {
             let encoded = Bytes::from(encoded.into_vec());
             match codec::decode_envelope(&encoded) {
-                Ok(envelope) => with_remote_timeout(leader.propose(envelope, encoded)).await.map(Reply::Command),
+                Ok(envelope) => with_remote_timeout(leader.propose(envelope, encoded, level)).await.map(Reply::Command),
                 Err(error) => Err(RequestFailure::Refused(error.to_string())),
             }
         }

@@ -49,6 +49,8 @@ pub(crate) async fn run(inner: Weak<Inner>) {
                 note_leader(&replica, &mut leaders);
             }
         }
+        // These replicas stopped on full disks, where a spool may be what takes the space.
+        inner.rooms.retained.read().iter().for_each(|replica| replica.receiver.remove_abandoned());
         inner.lags.lock().sample(inner.all().iter().map(|replica| &**replica));
         inner.stalls.lock().sample(&inner.all(), every);
         if round.is_multiple_of(ROUNDS_PER_PROMISE) {

@@ -1,6 +1,7 @@
 //! The operations with which other disks list, fetch, confirm and release this disk's copies and shards.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, MAX_FETCH_BYTES, RangeService};
@@ -14,6 +15,8 @@ use super::LocalDisk;
 
 /// How many pieces one call reads concurrently.
 const CONCURRENT_READS: usize = 8;
+/// After this long, a call reports its remaining pieces as failed, so that a remote caller does not time out.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl LocalDisk {
     /// Stores a shard of the current scheme. The scheme is checked again afterwards, so every acknowledged shard was in
@@ -84,11 +87,14 @@ impl RangeService for LocalDisk {
                 return Err(DiskError::Refused(format!("one fetch is limited to {MAX_FETCH_BYTES} bytes")));
             }
             let store = self.serving()?;
+            let (count, deadline) = (pieces.len(), tokio::time::sleep(READ_TIMEOUT));
             let reads = futures::stream::iter(pieces).map(|(id, len)| async move {
                 let mut parts = store.get(id, 0..len).await.ok()?;
                 if parts.len() == 1 { parts.pop() } else { Some(parts.concat().into()) }
             });
-            Ok(reads.buffered(CONCURRENT_READS).collect().await)
+            let mut fetched: Vec<_> = reads.buffered(CONCURRENT_READS).take_until(deadline).collect().await;
+            fetched.resize(count, None);
+            Ok(fetched)
         }
         .boxed()
     }
@@ -96,6 +102,7 @@ impl RangeService for LocalDisk {
     fn confirm(&self, pieces: Vec<(ChunkId, Epoch)>) -> BoxFuture<'_, Result<Vec<bool>, DiskError>> {
         async move {
             let map = self.map.read().clone();
+            let (count, deadline) = (pieces.len(), tokio::time::sleep(READ_TIMEOUT));
             let is_current = |id: &ChunkId, epoch| map.layout.uses_ranges() && map.layout.assignment_epoch(id) == epoch;
             // Wait for `release` calls that started under an earlier cluster map.
             drop(self.release_lock.write().await);
@@ -107,7 +114,9 @@ impl RangeService for LocalDisk {
                 let is_wanted = is_current(&id, epoch) && touched.next() == Some(true);
                 async move { is_wanted && store.verify(id).await.is_ok() }
             });
-            Ok(checks.buffered(CONCURRENT_READS).collect().await)
+            let mut confirmed: Vec<_> = checks.buffered(CONCURRENT_READS).take_until(deadline).collect().await;
+            confirmed.resize(count, false);
+            Ok(confirmed)
         }
         .boxed()
     }

@@ -104,7 +104,7 @@ fn no_space_error() -> io::Error {
 pub(crate) struct SpaceLevels {
     known: RwLock<HashMap<DiskId, SpaceLevel>>,
     /// Replicas that stopped because their disk is full, kept to serve reads; see `read_only`.
-    retained: RwLock<Vec<Arc<Replica>>>,
+    pub(crate) retained: RwLock<Vec<Arc<Replica>>>,
 }
 
 impl SpaceLevels {

@@ -90,7 +90,8 @@ impl Puller<'_> {
         let from = service(self.world, source)?;
         let fetched: Vec<Option<Vec<Bytes>>> = match batch {
             [large] if large.len > BATCH_BYTES => match from.get(large.id, 0..large.len).await {
-                Err(error @ (DiskError::Busy | DiskError::Unavailable(_))) => return Err(failed(error)),
+                Err(error @ DiskError::Unavailable(_)) => return Err(failed(error)),
+                // `Busy` may stem from a slow bad sector, so the other holders are tried then too.
                 result => vec![result.ok()],
             },
             _ => {

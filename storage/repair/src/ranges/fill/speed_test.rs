@@ -65,7 +65,7 @@ async fn copies_are_rebuilt_at_a_share_of_the_disk_that_grows_with_the_risk() {
         world.cluster.down.lock().insert(disk_id(lost));
         rates.push(fill(&world, 4).await);
     }
-    let expected = [0.6..1.0, 0.1..0.2, 0.25..0.4, 0.5..0.8];
+    let expected = [0.6..1.0, 0.1..0.2, 0.25..0.5, 0.5..0.8];
     assert!(expected.iter().zip(&rates).all(|(range, rate)| range.contains(rate)), "{rates:?}");
 }
 
@@ -73,7 +73,7 @@ async fn copies_are_rebuilt_at_a_share_of_the_disk_that_grows_with_the_risk() {
 async fn shards_are_rebuilt_at_a_share_of_the_disk_unless_a_rate_caps_the_traffic() {
     let mut world = cluster(row(&[1, 2, 3, 4, 5, 6], &[1], &[]), Some(Scheme::new(4, 2).unwrap()), &[2, 3, 4, 5, 6]);
     let (idle, loaded) = (fill(&world, 0).await, fill(&world, 4).await);
-    assert!(idle >= 0.6 && (0.25..0.4).contains(&loaded), "{idle}, {loaded}");
+    assert!(idle >= 0.6 && (0.25..0.5).contains(&loaded), "{idle}, {loaded}");
     Arc::get_mut(&mut world).unwrap().pace = Pace::new(1, 20_000_000);
     let traffic = 4.0 * fill(&world, 0).await * BYTES_PER_SECOND;
     assert!((19e6..21e6).contains(&traffic), "{traffic}");

@@ -232,8 +232,12 @@ impl Batch<'_> {
         let failed: Vec<Place> = places.into_iter().filter(|place| !confirmed.contains(place)).collect();
         for (disk, id) in failed.into_iter().take(MAX_DIAGNOSED) {
             // A disk keeps listing a piece that gives read errors, so only the repair queue replaces it.
+            // A background read would time out on a slow bad sector.
             if let Ok(service) = self.service(disk)
-                && matches!(service.verify(id).await, Err(DiskError::Unreadable(_)))
+                && matches!(
+                    Priority::scope_if(None, async { service.verify(id).await }).await,
+                    Err(DiskError::Unreadable(_))
+                )
             {
                 self.queue_repair(id.chunk()).await;
             }
