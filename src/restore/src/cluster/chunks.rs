@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Error, Result, bail};
+use anyhow::{Context, Error, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_cli_backup::contents::Damage;
 use cairn_cli_backup::progress::Progress;
@@ -116,8 +116,9 @@ impl<'a> Target<'a> {
             was_stalled = totals.stored == stored_before;
         }
         bail!(
-            "some disks are down or keep failing to store chunks; check that each works and has free space, then \
-             repeat the restore"
+            "some disks are down or keep failing to store chunks; check that each works and has free space \
+             (`cairn status` shows that for a running cluster), then repeat the restore; this run stored {} chunks",
+            totals.stored
         )
     }
 
@@ -132,10 +133,15 @@ impl<'a> Target<'a> {
     }
 
     /// Ends the restore. Unless it `is_complete`, first queues the missing chunks for repair, and returns their number.
-    pub async fn end(&self, groups: &[GroupId], is_complete: bool) -> Result<u64> {
+    /// Without `accepts_loss`, a chunk that is missing or cannot be checked leaves the restore unfinished.
+    pub async fn end(&self, groups: &[GroupId], is_complete: bool, accepts_loss: bool) -> Result<u64> {
         let (mut pages, mut missing) = (self.check(if is_complete { &[] } else { groups }, true), 0);
         while let Some(page) = pages.try_next().await? {
             missing += page.incomplete.len() as u64;
+            ensure!(
+                accepts_loss || missing + page.unchecked == 0,
+                "a disk failed during the final check; repeat the restore"
+            );
         }
         let ended = match self {
             Self::Local(client, _) => retry(retry_status, || end_restore(client).err_into::<Error>()).await,

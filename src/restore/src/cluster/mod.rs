@@ -166,7 +166,7 @@ async fn fill(
     }
     summary.not_restored = report_losses(repository, index, &damage, arguments.allow_missing).await?;
     if !summary.metadata_only {
-        target.end(&groups, damage.is_empty() && !needs_audit).await?;
+        target.end(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
     }
     let (root, is_new) = secrets::root_credentials(node).await?;
     (summary.root_access_key, summary.is_root_new) = (root.access_key.clone(), is_new);

@@ -51,7 +51,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
     let Totals { complete, stored, bytes, needs_audit } =
         Box::pin(Target::Remote(endpoint).fill(&groups, (repository, &index), workers, &mut damage)).await?;
     report_losses(repository, &index, &damage, arguments.allow_missing).await?;
-    let lost = Target::Remote(endpoint).end(&groups, damage.is_empty() && !needs_audit).await?;
+    let lost = Target::Remote(endpoint).end(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
     let report =
         json!({ "backup": backup, "chunks": complete, "restored": stored, "bytes": bytes, "lost_chunks": lost });
     show(endpoint, &report, || {
@@ -72,7 +72,7 @@ pub async fn abandon(endpoint: &Endpoint, yes: bool) -> Result<()> {
             .await?;
     }
     let groups = api::metadata_groups(endpoint, &endpoint.call(routes::status()).await?)?;
-    let lost = Target::Remote(endpoint).end(&groups, false).await?;
+    let lost = Target::Remote(endpoint).end(&groups, false, true).await?;
     show(endpoint, &json!({ "backup": backup, "lost_chunks": lost }), || {
         outln!("Abandoned the restore of backup {backup}, with {} missing.", count(lost, "chunk"));
         outln!("`cairn fsck{}` names their objects. Delete those, or heal them with --damaged.", endpoint.flags());
@@ -98,14 +98,20 @@ fn ensure_fits(status: &Status, chunk_bytes: u64, flags: &str) -> Result<()> {
         *redundancy == status.redundancy_in_effect,
         "the cluster has too few disks for {redundancy} so far; {advice}"
     );
+    // While too few disks are up for the scheme, chunks are stored as copies.
+    let up = || status.disks.iter().filter(|disk| disk.up);
     let (stored, data) = match redundancy.parse() {
-        Ok(Form::Shards(scheme)) => (scheme.width() as u64, scheme.data() as u64),
+        Ok(Form::Shards(scheme)) if up().count() >= scheme.width() => (scheme.width() as u64, scheme.data() as u64),
         _ => (status.copies, 1),
     };
     // Objects may have been deleted to make the rest fit.
     let needed = chunk_bytes.min(status.space.logical_bytes.unwrap_or(u64::MAX)).saturating_mul(stored) / data;
-    let capacity = status.disks.iter().map(|disk| disk.capacity.unwrap_or(u64::MAX)).fold(0, u64::saturating_add);
+    let capacity = up().map(|disk| disk.capacity.unwrap_or(u64::MAX)).fold(0, u64::saturating_add);
     let (needed, capacity) = (ByteSize(needed), ByteSize(capacity));
+    ensure!(
+        needed <= capacity || up().count() == status.disks.len(),
+        "the chunks need {needed} on the disks that are up, which hold {capacity}; start the other nodes, or {advice}"
+    );
     ensure!(needed <= capacity, "the chunks need {needed} as {redundancy}, and the disks hold {capacity}; {advice}");
     Ok(())
 }
