@@ -1,10 +1,10 @@
-//! Models the timing of a hard disk: one head that serves reads and fsyncs in their order of arrival.
+//! Models the timing of a hard disk: one head that serves requests in their order of arrival.
 //!
-//! A read seeks unless it is near the previous access of the same file. Writes cost nothing until their file's fsync,
-//! which seeks to the data and then to the journal. The model is slower than a real disk in two ways: it does not
-//! reorder requests, and FUSE blocks the writes to a file during its fsync.
+//! A read seeks unless it is near the previous access of the same file. A write returns at once, and queues its
+//! transfer. Its file's fsync pays for the seeks to the data and to the journal. The model is slower than a real disk in
+//! two ways: it does not reorder requests, and FUSE blocks the writes to a file during its fsync.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -40,8 +40,8 @@ pub struct Spindle {
     timing: Timing,
     /// The inode and offset at which the last read ended.
     head: Option<(u64, u64)>,
-    /// The bytes written to each inode since its last fsync.
-    dirty: HashMap<u64, u64>,
+    /// The inodes that were written since their last fsync.
+    dirty: HashSet<u64>,
     idle_at: Instant,
     replies: Sender<(Instant, Reply)>,
     pub work: Work,
@@ -57,11 +57,14 @@ impl Spindle {
                 reply();
             }
         });
-        Self { timing, head: None, dirty: HashMap::new(), idle_at: Instant::now(), replies, work: Work::default() }
+        Self { timing, head: None, dirty: HashSet::new(), idle_at: Instant::now(), replies, work: Work::default() }
     }
 
     pub fn write(&mut self, inode: u64, len: u64) {
-        *self.dirty.entry(inode).or_default() += len;
+        self.dirty.insert(inode);
+        if !matches!(self.timing, Timing::SlowFsync(_)) {
+            self.idle_at = self.idle_at.max(Instant::now()) + self.spend(0, len);
+        }
     }
 
     /// Calls `reply` once the disk has served `access`.
@@ -84,9 +87,13 @@ impl Spindle {
             }
             Access::Fsync { inode } => {
                 self.head = None;
-                self.dirty.remove(&inode).map_or((1, 0), |bytes| (2, bytes))
+                (1 + u32::from(self.dirty.remove(&inode)), 0)
             }
         };
+        self.spend(seeks, bytes)
+    }
+
+    fn spend(&mut self, seeks: u32, bytes: u64) -> Duration {
         let time = Duration::from_millis(8) * seeks + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND);
         let time = if let Timing::SlowedHardDisk(factor) = self.timing { time * factor } else { time };
         self.work = Work { seeks: self.work.seeks + seeks, busy: self.work.busy + time };
