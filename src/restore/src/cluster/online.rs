@@ -124,14 +124,15 @@ mod tests {
 
     #[test]
     fn the_disks_must_hold_the_remaining_objects_with_their_redundancy() {
-        let fits = |redundancy: &str, chunk_bytes, logical_bytes| {
-            let disks = vec![Disk { capacity: Some(100), ..Disk::default() }; 6];
+        let fits = |redundancy: &str, up, chunk_bytes, logical_bytes| {
+            let disks = (0..6).map(|at| Disk { capacity: Some(100), up: at < up, ..Disk::default() }).collect();
             let (redundancy, redundancy_in_effect) = (redundancy.to_owned(), redundancy.to_owned());
             let mut status = Status { copies: 3, redundancy, redundancy_in_effect, disks, ..Status::default() };
             status.space.logical_bytes = logical_bytes;
             ensure_fits(&status, chunk_bytes, "").is_ok()
         };
-        assert!(fits("4+2", 400, None) && !fits("4+2", 401, None));
-        assert!(fits("copies", 400, Some(200)) && !fits("copies", 400, Some(201)));
+        assert!(fits("4+2", 6, 400, None) && !fits("4+2", 6, 401, None));
+        assert!(fits("copies", 6, 400, Some(200)) && !fits("copies", 6, 400, Some(201)));
+        assert!(fits("4+2", 4, 133, None) && !fits("4+2", 4, 134, None));
     }
 }
