@@ -57,13 +57,13 @@ async fn delete_objects(s3: &S3) -> usize {
 impl Rig {
     async fn start(blocks: u64) -> Option<Self> {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let homes: Vec<_> = (0..3).map(|node| directory.path().join(format!("node{node}"))).collect();
-        let volumes = homes.iter().map(|home| Mounted::mount(Volume::default(), &home.join("disk")));
+        let nodes: Vec<_> = (0..3).map(|node| directory.path().join(format!("node{node}"))).collect();
+        let volumes = nodes.iter().map(|node| Mounted::mount(Volume::default(), &node.join("disk")));
         let Some(volumes) = volumes.collect::<Option<Vec<_>>>() else {
             eprintln!("skipped: file systems cannot be mounted here");
             return None;
         };
-        let mut cluster = Cluster::start_in(homes, &["--metadata-groups", "1"]).await;
+        let mut cluster = Cluster::start_in(nodes, &["--metadata-groups", "1"]).await;
         let s3 = cluster.s3();
         s3.create_bucket("large").await;
         s3.create_bucket("other").await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_storage_api::client::DiskError;
+use cairn_storage_base::durable;
 use cairn_storage_base::layout::PAGE;
 use cairn_storage_base::types::{ChunkId, GroupId};
 
@@ -143,15 +144,20 @@ async fn a_listing_yields_each_chunk_once_whatever_hides_its_header() {
     close(store).await;
 }
 
-#[tokio::test]
-async fn the_rebuild_of_a_missing_index_resumes_after_a_power_failure() {
+/// Moves a filled store's index to `aside`, and cuts the power halfway through its rebuild.
+async fn half_rebuilt() -> (tempfile::TempDir, SimDisk) {
     let (dir, disk, store) = filled().await;
     close(store).await;
-    std::fs::remove_dir_all(index_path(dir.path())).unwrap();
+    durable::rename(&index_path(dir.path()), &dir.path().join("aside")).unwrap();
     // The directory's fsync, and then two fsyncs and a truncation for each of three segments.
     disk.crash_after(1 + 3 * 3);
     assert!(ChunkStore::open(dir.path(), options(&disk)).is_err());
-    let disk = disk.crash();
+    (dir, disk.crash())
+}
+
+#[tokio::test]
+async fn the_rebuild_of_a_missing_index_resumes_after_a_power_failure() {
+    let (dir, disk) = half_rebuilt().await;
     let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
     assert_eq!((disk.syncs(), store.usage().chunks), (2 * 3, u64::from(CHUNKS)), "only three segments were left");
     for number in 0..CHUNKS {
@@ -162,12 +168,7 @@ async fn the_rebuild_of_a_missing_index_resumes_after_a_power_failure() {
 
 #[tokio::test]
 async fn a_partial_index_is_not_resumed_with_other_segments() {
-    let (dir, disk, store) = filled().await;
-    close(store).await;
-    std::fs::remove_dir_all(index_path(dir.path())).unwrap();
-    disk.crash_after(1 + 3 * 3);
-    assert!(ChunkStore::open(dir.path(), options(&disk)).is_err());
-    let disk = disk.crash();
+    let (dir, disk) = half_rebuilt().await;
     disk.remove(disk.list().unwrap().into_iter().min().unwrap()).unwrap();
     let store = ChunkStore::open(dir.path(), options(&disk)).unwrap();
     assert_eq!(disk.syncs(), 2 * 5, "all five segments were read");
@@ -176,14 +177,10 @@ async fn a_partial_index_is_not_resumed_with_other_segments() {
 
 #[tokio::test]
 async fn a_partial_index_is_not_resumed_after_the_store_was_used() {
-    let (dir, disk, store) = filled().await;
-    close(store).await;
-    let (index, aside) = (index_path(dir.path()), dir.path().join("aside"));
-    cairn_storage_base::durable::rename(&index, &aside).unwrap();
-    disk.crash_after(1 + 3 * 3);
-    assert!(ChunkStore::open(dir.path(), options(&disk)).is_err());
-    cairn_storage_base::durable::rename(&aside, &index).unwrap();
-    close(ChunkStore::open(dir.path(), options(&disk.crash())).unwrap()).await;
+    let (dir, disk) = half_rebuilt().await;
+    let index = index_path(dir.path());
+    durable::rename(&dir.path().join("aside"), &index).unwrap();
+    close(ChunkStore::open(dir.path(), options(&disk)).unwrap()).await;
     assert!(!index.with_extension("new").exists());
 }
 

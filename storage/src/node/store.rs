@@ -78,11 +78,11 @@ impl StateMachineStore for Store {
     }
 
     fn query_until(&self, query: &Query, cancelled: &AtomicBool) -> Result<Option<Answer>, StoreError> {
-        let answer = self.0.query_until(query, cancelled);
-        if let (Err(error), Query::Object { bucket, key, .. }) = (&answer, query) {
+        let result = self.0.query_until(query, cancelled);
+        if let (Err(error), Query::Object { bucket, key, .. }) = (&result, query) {
             tracing::error!(object = self.0.object_url(*bucket, key), %error, "failed to read an object's metadata");
         }
-        Ok(answer?)
+        Ok(result?)
     }
 
     fn query_in_memory(&self, query: &Query) -> Result<Option<Answer>, StoreError> {

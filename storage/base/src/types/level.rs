@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A cluster level: the set of stored and transmitted formats that a cluster may use. `docs/guide/upgrade.md`
+/// A cluster level: the set of stored and transmitted formats that a cluster may use. `docs/reference/releases.md`
 /// lists what each level adds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
