@@ -162,11 +162,10 @@ pub enum Command {
     ///
     /// A body counts once, however many versions of its key share it, so a tag change, rename or restore adds nothing.
     /// Copies to other keys, forks and annotations count in full. A restore or rewind is never refused, and can leave a
-    /// bucket over its quota. At cluster level 4, every past state counts in full, and a restore can be refused.
+    /// bucket over its quota.
     ///
-    /// Existing data is counted when a quota is set and when the level rises to 5, in the background if there are over
-    /// 1,000 versions and parts. Meanwhile a bucket's quota is not enforced, and a user's applies to the usage counted
-    /// so far.
+    /// Existing data is counted when a quota is set, in the background if there are over 1,000 versions and parts.
+    /// Meanwhile a bucket's quota is not enforced, and a user's applies to the usage counted so far.
     ///
     /// If setting a user's quota fails, or runs twice at once, run it again: metadata groups may be left with different
     /// quotas.

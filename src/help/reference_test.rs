@@ -4,29 +4,58 @@ use std::collections::HashMap;
 
 use clap::{Arg, Command};
 
+use super::examples;
 use super::groups::GROUPS;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/commands.md");
 const REGENERATE: &str = "CAIRN_WRITE_DOCS=1 make test-rust TEST=command_reference";
 const HEAD: &str = "# Commands\n\n<!-- Generated from the help texts by src/help/reference_test.rs. -->\n";
 
+/// Sets of options that many commands take, as (name, two commands that have only these options in common).
+const OPTION_SETS: [(&str, [&str; 2]); 2] = [("Client", ["ls", "tree"]), ("Admin", ["status", "quota"])];
+
+/// A longer description of a positional argument is linked instead of repeated.
+const MAX_REPEATED_BYTES: usize = 70;
+
 #[derive(Default)]
 struct Page {
     paragraphs: Vec<String>,
-    /// The first command that has each flag, by the flag's description.
+    /// The anchor of the first section that has each description of an argument or command.
     described: HashMap<String, String>,
+    /// The link to each of [`OPTION_SETS`], and the descriptions of its flags.
+    option_sets: Vec<(String, Vec<String>)>,
 }
 
 impl Page {
+    fn add_option_set(&mut self, name: &str, commands: [&Command; 2]) {
+        let [mut items, others] = commands
+            .map(|command| command.get_arguments().filter(|it| !it.is_hide_set()).map(describe).collect::<Vec<_>>());
+        items.retain(|item| others.contains(item));
+        let label = format!("{} options", name.to_lowercase());
+        let anchor = label.replace(' ', "-");
+        self.paragraphs.extend([format!("## {name} options"), items.join("\n")]);
+        self.described.extend(items.iter().map(|item| (item.clone(), anchor.clone())));
+        self.option_sets.push((format!("[{label}](#{anchor})"), items));
+    }
+
+    /// Returns the anchor of an earlier section with this description, or else records that `path` has it.
+    fn earlier_anchor(&mut self, description: &str, path: &str) -> Option<String> {
+        let own = path.replace(' ', "-");
+        let first = self.described.entry(description.to_owned()).or_insert_with(|| own.clone());
+        (*first != own).then(|| first.clone())
+    }
+
     fn add(&mut self, command: &Command, parent: &str) {
         let path = format!("{parent} {}", command.get_name());
         self.paragraphs.push(format!("### {path}"));
         let about = command.get_long_about().or(command.get_about());
-        self.paragraphs.extend(about.map(|text| sentences(&text.to_string()).join("\n\n")));
+        let about = about.map(|text| sentences(&text.to_string())).unwrap_or_default();
+        match self.earlier_anchor(&about.concat(), &path) {
+            Some(anchor) if about.len() > 1 => self.paragraphs.push(format!("{} [Details](#{anchor}).", about[0])),
+            _ => self.paragraphs.extend(about),
+        }
         let usage = command.clone().bin_name(&path).render_usage();
-        let examples = command.get_after_long_help().or(command.get_after_help());
-        let examples = examples.map(|text| format!("\n\n{text}")).unwrap_or_default();
-        self.paragraphs.push(format!("```text\n{usage}{examples}\n```"));
+        self.paragraphs.push(format!("```text\n{usage}{}\n```", after_help(command, &path)));
         self.add_arguments(command, &path);
         for inner in command.get_subcommands().filter(|inner| !inner.is_hide_set()) {
             self.add(inner, &path);
@@ -37,20 +66,40 @@ impl Page {
         let settings = <crate::arguments::Gateway as clap::Args>::augment_args(Command::new("cairn"));
         let has = |command: &Command, wanted: &Arg| command.get_arguments().any(|it| it.get_id() == wanted.get_id());
         let takes_settings = settings.get_arguments().all(|setting| has(command, setting));
+        let all: Vec<String> = command.get_arguments().map(describe).collect();
+        let set = self.option_sets.iter().find(|(_, set)| set.iter().all(|item| all.contains(item))).cloned();
         let (mut items, mut shared) = (Vec::new(), Vec::new());
         for argument in command.get_arguments().filter(|it| !(it.is_hide_set() || takes_settings && has(&settings, it)))
         {
             let item = describe(argument);
-            let first = self.described.entry(item.clone()).or_insert_with(|| path.to_owned());
-            match argument.get_long() {
-                Some(flag) if first != path => shared.push(format!("[`--{flag}`](#{})", first.replace(' ', "-"))),
+            if set.as_ref().is_some_and(|(_, set)| set.contains(&item)) {
+                continue;
+            }
+            match (argument.get_long(), self.earlier_anchor(&item, path)) {
+                (Some(flag), Some(anchor)) => shared.push(format!("[`--{flag}`](#{anchor})")),
+                (None, Some(anchor)) if item.len() > MAX_REPEATED_BYTES => {
+                    shared.push(format!("[`{}`](#{anchor})", item.split('`').nth(1).unwrap()));
+                }
+                // A bare name adds nothing to the usage line.
+                (None, _) if item.ends_with('`') => {}
                 _ => items.push(item),
             }
         }
+        shared.extend(set.map(|(link, _)| link));
         shared.extend(takes_settings.then(|| "all [settings](configuration.md)".to_owned()));
-        items.extend((!shared.is_empty()).then(|| format!("- Shared with other commands: {}.", shared.join(", "))));
         self.paragraphs.extend((!items.is_empty()).then(|| items.join("\n")));
+        self.paragraphs.extend((!shared.is_empty()).then(|| format!("Takes {}.", shared.join(", "))));
     }
+}
+
+/// Returns a command's variables and examples, without the examples that its subcommands show.
+fn after_help(command: &Command, path: &str) -> String {
+    let help = command.get_after_long_help().or(command.get_after_help());
+    let mut text = help.map(|text| format!("\n\n{text}")).unwrap_or_default();
+    for example in command.get_subcommands().flat_map(|inner| examples::of(&format!("{path} {}", inner.get_name()))) {
+        text = text.replace(&format!("\n{example}"), "");
+    }
+    text.trim_end_matches("\n\nExamples:").to_owned()
 }
 
 /// Splits help into Markdown paragraphs that end in a full stop.
@@ -91,6 +140,9 @@ fn describe(argument: &Arg) -> String {
 #[test]
 fn the_command_reference_is_current() {
     let (root, mut page) = (super::command(), Page::default());
+    for (name, commands) in OPTION_SETS {
+        page.add_option_set(name, commands.map(|command| root.find_subcommand(command).unwrap()));
+    }
     for (heading, names) in GROUPS {
         page.paragraphs.push(format!("## {heading}"));
         names.iter().filter_map(|name| root.find_subcommand(name)).for_each(|command| page.add(command, "cairn"));

@@ -50,8 +50,7 @@ pub enum Member {
     /// Remove a drained node or disk from the cluster. A removal that would lose data is refused.
     ///
     /// So is a removal whose check takes over 20 seconds. No flag allows one that takes the majority from a metadata
-    /// group, or leaves too few disks with space for uploads. The gateway makes these checks, so during an upgrade use
-    /// one that is upgraded.
+    /// group, or leaves too few disks with space for uploads.
     ///
     /// A disk that is out needs no --force once its data is rebuilt.
     Remove {

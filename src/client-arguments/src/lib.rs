@@ -86,7 +86,7 @@ pub enum Command {
     /// With versioning, this removes the delete markers or copies the previous version on top, so it destroys no data.
     ///
     /// Without such a version, it restores the newest earlier state in history, and takes a snapshot before overwriting.
-    /// That needs cluster level 5, s3:ListSnapshots and the permissions of a rewind.
+    /// That needs s3:ListSnapshots and the permissions of a rewind.
     ///
     /// With -r or a glob, it restores objects however long ago they were removed. --since and --newer-than limit that,
     /// and skip objects that only a snapshot holds. To keep an object from returning, use `cairn history purge`.

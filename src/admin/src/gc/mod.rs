@@ -29,7 +29,7 @@ pub enum GcCommand {
     Run {
         /// Free all deleted data, regardless of the grace time. Shows the amount and asks first.
         ///
-        /// Takes about a minute longer. Needs root's keys, cluster level 6, every metadata voter, and no running backup.
+        /// Takes about a minute longer. Needs root's keys, every metadata voter, and no running backup.
         /// History, open uploads and downloads in progress keep their data.
         #[arg(long)]
         now: bool,
