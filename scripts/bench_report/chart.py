@@ -1,13 +1,19 @@
-"""Draws the README's chart: one panel of bars for each workload on three nodes."""
+"""Draws the README's chart: one panel of bars for each workload on three nodes, without Cairn's chunk cache."""
 
 from bench_common.rounds import Cell, request_name
 
-from .plan import CELLS, CODED, COPIES
+from .plan import CELLS, CODED, COPIES, DELAYS, delayed
 from .results import Results, unit
 from .tables import outcome
 
 # Each group has equal redundancy, and a row of panels.
-GROUPS = {"Erasure coding, 4+2": CODED, "Three copies": COPIES}
+GROUPS = {"Erasure coding, 4+2": (CODED, CELLS), "Three copies": (COPIES, CELLS)} | {
+    f"Erasure coding, 4+2, with a round trip of {delay} ms between nodes": (
+        dict(zip(delayed(delay), CODED.values(), strict=True)),
+        [cell for cell in cells if cell.connections > 1],
+    )
+    for delay, cells in DELAYS.items()
+}
 # Lengths in pixels.
 MARGIN, PANEL_WIDTH, ROW_HEIGHT, LABEL_WIDTH, LONGEST_BAR = 16, 222, 20, 72, 96
 CAIRN_COLOR, PEER_COLOR = "#0b6b61", "#9aa5ab"
@@ -30,16 +36,16 @@ def panel(results: Results, stores: dict[str, str], cell: Cell, left: int, top: 
 
 def svg(results: Results) -> str:
     shapes, height = [], MARGIN
-    for title, stores in GROUPS.items():
+    for title, (stores, cells) in GROUPS.items():
         shapes.append(f'<text x="{MARGIN}" y="{height + 12}" font-weight="bold">{title}</text>')
-        for column, cell in enumerate(CELLS):
+        for column, cell in enumerate(cells):
             shapes += panel(results, stores, cell, MARGIN + column * PANEL_WIDTH, height + ROW_HEIGHT)
         height += (len(stores) + 2) * ROW_HEIGHT + MARGIN
-    width = 2 * MARGIN + len(CELLS) * PANEL_WIDTH
+    width = 2 * MARGIN + max(len(cells) for _, cells in GROUPS.values()) * PANEL_WIDTH
     lines = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}"'
         ' font-family="sans-serif" font-size="12" fill="#1f2a2e" role="img">',
-        "<title>Throughput on three nodes, with Cairn behind a separate gateway. Longer is faster.</title>",
+        "<title>Throughput on three nodes, with Cairn behind a gateway without a cache. Longer is faster.</title>",
         f'<rect width="{width}" height="{height}" fill="#ffffff"/>',
     ]
     return "\n".join([*lines, *shapes, "</svg>\n"])

@@ -22,6 +22,7 @@ JOBS = {
     "aws up": "`aws s3 cp`, {mib:,} MiB up",
     "aws down": "`aws s3 cp`, {mib:,} MiB down",
     "curl up": "`curl -T`, {mib:,} MiB up",
+    "signed up": "`curl -T`, {mib:,} MiB up, signed payload",
     "curl down": "`curl`, {mib:,} MiB down",
     "rclone up": "`rclone copy`, {files:,} small files up",
 }

@@ -240,7 +240,7 @@ def test_the_report_replaces_all_figures_and_shows_lost_rows(saved):
         "| 120 | 50 | 50 | 1.0 | 9.0 | 300 | 200 | 70 |",
     ]:
         assert row in page
-    assert bar_widths(saved) == [24, 96] * 4 + [96, 48, 48] * 4
+    assert bar_widths(saved) == [24, 96] * 4 + [96, 48, 48] * 4 + [96, 96] * (3 + 4)
 
 
 def test_a_failed_cell_is_shown_without_a_figure_or_a_ratio(saved):
