@@ -89,9 +89,11 @@ async fn in_full_verification_keeps_twelve_disks_busy() {
     let total = samples.last().expect("a sample").1;
     let [from, to] = [1, 3].map(|quarters| samples[samples.partition_point(|(_, busy)| *busy < total * quarters / 4)]);
     let busy = to.1.saturating_sub(from.1).div_duration_f64(to.0 - from.0);
-    println!("{busy:.1} of 12 disks were busy");
+    let seeks: u64 = rig.volumes.iter().map(|volume| u64::from(volume.work().seeks)).sum();
+    println!("{busy:.1} of 12 disks were busy, with {seeks} seeks for {} copies", 3 * CHUNKS);
     rig.stop();
-    assert!(busy > 8.0);
+    assert!(seeks < 3 * CHUNKS * 11 / 10, "a copy takes one seek");
+    assert!(busy > 9.0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

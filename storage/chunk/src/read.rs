@@ -143,6 +143,10 @@ pub fn verify(segments: &Segments, id: &ChunkId, entry: &Entry) -> Result<Verifi
     let file = segments.file(entry.location.segment)?;
     // Treat an unreadable header like a damaged one.
     let segment = read_segment_header(&*file).ok().flatten();
+    if entry.len as usize <= BUFFER {
+        // Short records are verified concurrently. Cache this one in one read, or its header and bytes cost a seek each.
+        let _ = file.read_at(&mut vec![0; header_len(entry.len) + entry.len as usize], entry.location.offset);
+    }
     // The header precedes the bytes, so reading it first saves a seek.
     let header =
         segment.as_ref().and_then(|segment| read_record_header(&*file, &segment.salt, entry.location.offset).ok()?);
