@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cairn_cli_common::endpoint::{Endpoint, status_of};
 use cairn_cli_common::fsck::{Page, Scan};
-use cairn_cli_common::{errln, json::show};
+use cairn_cli_common::{errln, terminal::print};
 use cairn_gateway_admin_types::chunks::{Affected, Check, Finding, FindingKind};
 use cairn_gateway_admin_types::routes;
 use futures::FutureExt;
@@ -28,25 +28,22 @@ const CHUNKS_PER_BATCH: usize = 10_000;
 const STATUS_RETRIES: u32 = 3;
 
 /// Checks metadata and chunks against each other. Returns the exit status: 0 if the cluster is clean, 1 if problems
-/// were found, and 2 if the check could not run.
+/// were found, and 2 if the check could not run or had to skip a disk that failed meanwhile.
 #[inline(never)]
 pub fn fsck(verify: bool, repair: bool, endpoint: &Endpoint) -> BoxFuture<'_, u8> {
     Box::pin(async move {
-        let mut found = FsckResults::default();
-        let report = |found: &mut FsckResults| {
+        let mut found = FsckResults::new(endpoint.json);
+        let result = check_all(verify, repair, endpoint, &mut found).await;
+        // Even after an error, report the findings so far, which may have taken days.
+        if result.is_ok() || !found.is_clean() {
+            if let Err(error) = &result {
+                found.unnamed |= found.count(&[FindingKind::Lost]) > 0;
+                found.add_finding(Finding::on_disk(FindingKind::Unchecked, "the rest", error));
+            }
             found.sort();
-            show(endpoint, &found.json(), || endpoint.print_report(&found.render(repair)));
-        };
-        let Err(error) = check_all(verify, repair, endpoint, &mut found).await else {
-            report(&mut found);
-            return u8::from(!found.is_clean());
-        };
-        // The findings so far may have taken days.
-        if !found.is_clean() {
-            found.unnamed |= found.count(&[FindingKind::Lost]) > 0;
-            found.add_finding(Finding::on_disk(FindingKind::Unchecked, "the rest", &error));
-            report(&mut found);
+            if endpoint.json { found.write_json(&mut print) } else { endpoint.print_report(&found.render(repair)) }
         }
+        let Some(error) = result.err().or(found.disk_error.take()) else { return u8::from(!found.is_clean()) };
         errln!("cairn: {error:#}");
         2
     })
@@ -133,11 +130,15 @@ impl Run<'_> {
                     // A disk may have failed since the run began, and damaged metadata may cause any error.
                     let is_of_disk =
                         phase != Phase::Groups && status_of(&error) == Some(StatusCode::SERVICE_UNAVAILABLE);
-                    if !is_of_disk && found.count(&[FindingKind::DamagedMetadata]) == 0 {
+                    let has_damage = found.count(&[FindingKind::DamagedMetadata]) > 0;
+                    if !is_of_disk && !has_damage {
                         return Err(error);
                     }
                     let part = format!("{}/{}", phase.name(), page.id);
-                    found.add_finding(Finding::on_disk(FindingKind::Unchecked, part, error));
+                    found.add_finding(Finding::on_disk(FindingKind::Unchecked, part, &error));
+                    if !has_damage {
+                        found.disk_error.get_or_insert(error);
+                    }
                 }
             }
             self.bar.set_position(steps_before + (scan.progress() * STEPS as f64) as u64);

@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 
 /// Maximum number of findings to print. All findings are counted.
 const SHOWN: usize = 100;
-/// Maximum number of findings of one kind to keep. A replaced disk of 20 TB lacks ten million shards.
+/// Maximum number of findings of one kind to keep for the text report. A replaced disk of 20 TB lacks ten million
+/// shards. All lost chunks are kept, because they are needed to name the damaged objects.
 const MAX_PER_KIND: usize = 100_000;
-/// Maximum number of lost chunks to keep. It is higher, because they are needed to name the damaged objects.
-const MAX_LOST: usize = 1_000_000;
+/// Bytes of JSON to collect before writing them.
+const OUTPUT_BUFFER_LEN: usize = 64 << 10;
 
 /// Accumulated results of an `fsck` run.
 #[derive(Default, Serialize)]
@@ -23,7 +24,11 @@ pub struct FsckResults {
     garbage_chunks: u64,
     garbage_bytes: u64,
     misplaced: u64,
+    #[serde(skip)]
     findings: Vec<Finding>,
+    /// Whether to keep every finding, as the JSON report must.
+    #[serde(skip)]
+    keeps_all: bool,
     /// The number of findings of each kind, including those that `findings` omits.
     problems: BTreeMap<String, usize>,
     /// Objects found so far that reference a lost chunk.
@@ -31,9 +36,16 @@ pub struct FsckResults {
     /// Whether more objects may be damaged than `damaged` lists, because the search reached a limit or did not finish.
     #[serde(rename = "damaged_unnamed")]
     pub unnamed: bool,
+    /// The first error that made the run skip a disk, unless damaged metadata may explain it.
+    #[serde(skip)]
+    pub disk_error: Option<anyhow::Error>,
 }
 
 impl FsckResults {
+    pub fn new(keeps_all: bool) -> Self {
+        Self { keeps_all, ..Self::default() }
+    }
+
     pub fn add(&mut self, page: Check, is_group: bool) {
         *if is_group { &mut self.chunks } else { &mut self.copies } += page.checked.unwrap_or(0);
         self.unreachable_copies += page.unreachable_copies.unwrap_or(0);
@@ -45,14 +57,10 @@ impl FsckResults {
     }
 
     pub fn add_finding(&mut self, finding: Finding) {
-        let is_lost = finding.problem == FindingKind::Lost;
         let count = self.problems.entry(finding.problem.name().to_owned()).or_default();
         *count += 1;
-        let limit = if is_lost { MAX_LOST } else { MAX_PER_KIND };
-        if *count <= limit {
+        if self.keeps_all || finding.problem == FindingKind::Lost || *count <= MAX_PER_KIND {
             self.findings.push(finding);
-        } else {
-            self.unnamed |= is_lost;
         }
     }
 
@@ -79,10 +87,27 @@ impl FsckResults {
         self.findings.is_empty() && self.unreachable_copies == 0
     }
 
-    pub fn json(&self) -> Value {
+    /// Passes one line of JSON to `write`, in parts. A tree of all findings would need several times their memory.
+    pub fn write_json(&self, write: &mut dyn FnMut(&str)) {
         let mut report = json!(self);
-        report["clean"] = self.is_clean().into();
-        report
+        (report["clean"], report["findings"]) = (self.is_clean().into(), Value::Null);
+        let mut out = String::new();
+        for (number, (name, value)) in report.as_object().into_iter().flatten().enumerate() {
+            out += &format!("{}\"{name}\":", if number == 0 { '{' } else { ',' });
+            if name != "findings" {
+                out += &value.to_string();
+                continue;
+            }
+            out += "[";
+            for (number, finding) in self.findings.iter().enumerate() {
+                out += &format!("{}{}", if number == 0 { "" } else { "," }, json!(finding));
+                if out.len() >= OUTPUT_BUFFER_LEN {
+                    write(&std::mem::take(&mut out));
+                }
+            }
+            out += "]";
+        }
+        write(&(out + "}\n"));
     }
 
     pub fn render(&self, repair: bool) -> String {
@@ -150,6 +175,28 @@ mod tests {
         serde_json::from_value(json).unwrap()
     }
 
+    fn report(found: &FsckResults) -> Value {
+        let mut text = String::new();
+        found.write_json(&mut |part| {
+            assert!(part.len() < 2 * OUTPUT_BUFFER_LEN);
+            text += part;
+        });
+        let report: Value = serde_json::from_str(&text).unwrap();
+        assert!(text == format!("{report}\n"), "one compact line with sorted fields");
+        report
+    }
+
+    #[test]
+    fn the_json_report_lists_every_finding() {
+        let mut found = FsckResults::new(true);
+        assert_eq!(report(&found)["findings"], json!([]));
+        for number in 0..=MAX_PER_KIND {
+            found.add_finding(Finding::on_disk(FindingKind::Missing, number.to_string(), "d"));
+        }
+        let last = json!({"problem": "missing", "chunk": "100000", "disks": ["d"]});
+        assert_eq!(report(&found)["findings"][MAX_PER_KIND], last);
+    }
+
     #[test]
     fn findings_beyond_the_limit_are_counted_and_hide_no_lost_chunk() {
         let mut found = FsckResults::default();
@@ -183,6 +230,6 @@ mod tests {
         assert!(found.render(true).contains("queued"));
         assert!(!found.render(false).contains("More objects"));
         found.unnamed = true;
-        assert!(found.render(false).contains("More objects") && found.json()["damaged_unnamed"] == true);
+        assert!(found.render(false).contains("More objects") && report(&found)["damaged_unnamed"] == true);
     }
 }
