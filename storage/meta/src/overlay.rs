@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rocksdb::{DB, ReadOptions, Snapshot, WriteBatch};
+use rocksdb::{DB, ReadOptions, ReadTier, Snapshot, WriteBatch};
 
 use crate::error::MetaError;
 use crate::schema::{Cf, Key, KeyRange, PREFIX_LEN, Table};
@@ -67,9 +67,10 @@ impl Value {
 
 pub(crate) struct Overlay<'a> {
     db: &'a DB,
-    /// These two are set only for a prefetch, which runs concurrently with applies.
+    /// These three are set only for a prefetch, which runs concurrently with applies.
     snapshot: Option<&'a Snapshot<'a>>,
     cancelled: Option<&'a AtomicBool>,
+    in_memory: bool,
     /// The buffered writes; `None` where the key was deleted.
     pending: BTreeMap<Key, Option<Value>>,
     /// Ranges to delete before all puts. Earlier pending writes in them are discarded; later ones are kept. Scans
@@ -85,15 +86,16 @@ impl<'a> Overlay<'a> {
             db,
             snapshot: None,
             cancelled: None,
+            in_memory: false,
             pending: BTreeMap::new(),
             dropped: Vec::new(),
             seen: RefCell::default(),
         }
     }
 
-    /// Reads from `snapshot`, and fails once `cancelled` is set.
-    pub(crate) fn at(self, snapshot: &'a Snapshot<'a>, cancelled: Option<&'a AtomicBool>) -> Self {
-        Self { snapshot: Some(snapshot), cancelled, ..self }
+    /// Reads from `snapshot`, and fails once `cancelled` is set. With `in_memory`, a read that needs the disk fails.
+    pub(crate) fn at(self, snapshot: &'a Snapshot<'a>, cancelled: Option<&'a AtomicBool>, in_memory: bool) -> Self {
+        Self { snapshot: Some(snapshot), cancelled, in_memory, ..self }
     }
 
     fn options(&self) -> Result<ReadOptions, MetaError> {
@@ -101,6 +103,9 @@ impl<'a> Overlay<'a> {
         let mut options = ReadOptions::default();
         if let Some(snapshot) = self.snapshot {
             options.set_snapshot(snapshot);
+        }
+        if self.in_memory {
+            options.set_read_tier(ReadTier::BlockCache);
         }
         Ok(options)
     }

@@ -91,7 +91,7 @@ impl<'a> View<'a> {
 
     /// Returns an overlay on this view, for writes that will be discarded.
     pub(crate) fn overlay(&self) -> Overlay<'_> {
-        Overlay::new(self.db).at(&self.snapshot, self.cancelled)
+        Overlay::new(self.db).at(&self.snapshot, self.cancelled, self.in_memory)
     }
 
     fn options(&self) -> Result<ReadOptions, MetaError> {

@@ -1,6 +1,8 @@
 //! Counts the blocks that commands and queries read when nothing is cached.
 
 use cairn_storage_api::meta::Command;
+use cairn_storage_api::meta::record::VersionSelector;
+use cairn_storage_base::types::UserId;
 use rocksdb::perf::{PerfContext, PerfMetric};
 
 use super::*;
@@ -31,16 +33,32 @@ fn flush(rig: &Rig) {
     }
 }
 
-fn block_reads(work: impl FnOnce()) -> u64 {
+fn count(metric: PerfMetric, work: impl FnOnce()) -> u64 {
     let mut counters = PerfContext::default();
     counters.reset();
     work();
-    counters.metric(PerfMetric::BlockReadCount)
+    counters.metric(metric)
+}
+
+fn block_reads(work: impl FnOnce()) -> u64 {
+    count(PerfMetric::BlockReadCount, work)
+}
+
+fn delete_range(numbers: std::ops::Range<u16>) -> Command {
+    let keys: Vec<_> = numbers.map(key).collect();
+    let keys: Vec<_> = keys.iter().map(String::as_str).collect();
+    let Command::DeleteObjects { bucket, targets } = delete(&keys) else { unreachable!() };
+    let targets = targets.into_iter().map(|target| (target, VersionSelector::Current)).collect();
+    Command::DeleteVersions { bucket, owner: UserId::default(), targets, bypass: false }
 }
 
 fn delete_all(_: &mut Rig) -> Command {
-    let keys: Vec<_> = (0..ROWS).map(key).collect();
-    delete(&keys.iter().map(String::as_str).collect::<Vec<_>>())
+    delete_range(0..ROWS)
+}
+
+fn prefetch(rig: &mut Rig, command: Command) {
+    let batch = Batch { stamped_ms: rig.now, envelopes: vec![rig.envelope(command)] };
+    rig.store.prefetch(&batch, &AtomicBool::new(false));
 }
 
 fn collect(rig: &mut Rig) -> Command {
@@ -74,6 +92,25 @@ fn a_prefetch_changes_nothing_and_leaves_apply_no_block_to_read() {
         assert_eq!(block_reads(|| rig.store.prefetch(&batch, &AtomicBool::new(true))), 0);
         assert!(block_reads(|| rig.store.prefetch(&batch, &AtomicBool::new(false))) > 5);
         assert_eq!(block_reads(|| assert!(rig.apply(batch.envelopes)[0].is_ok())), 0);
+    }
+}
+
+#[test]
+fn the_prefetch_of_a_cached_delete_looks_up_few_of_its_rows() {
+    let mut rig = filled();
+    let prefetched = count(PerfMetric::GetFromMemtableCount, || prefetch(&mut rig, delete_range(0..ROWS)));
+    let applied = count(PerfMetric::GetFromMemtableCount, || assert!(rig.run(delete_range(0..ROWS)).is_ok()));
+    assert!(prefetched < applied / 8, "{prefetched} of {applied}");
+}
+
+#[test]
+fn a_partly_cached_delete_is_prefetched_completely() {
+    for cached in [0..ROWS * 3 / 4, ROWS / 4..ROWS] {
+        let mut rig = filled();
+        flush(&rig);
+        prefetch(&mut rig, delete_range(cached));
+        assert!(block_reads(|| prefetch(&mut rig, delete_range(0..ROWS))) > 0);
+        assert_eq!(block_reads(|| assert!(rig.run(delete_range(0..ROWS)).is_ok())), 0);
     }
 }
 

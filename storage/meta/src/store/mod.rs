@@ -3,6 +3,7 @@
 
 #[cfg(test)]
 mod cold_test;
+mod prefetch;
 mod salvage;
 
 use std::borrow::Borrow;
@@ -24,9 +25,6 @@ use crate::schema::{self, Cf, FIRST_GENERATION, KeyRange, Keys, SCHEMA};
 use crate::stored::backup::{Destinations, Holds, Loading, Origin, VersionBase};
 use crate::stored::{self, GroupState, Marker, Pointer, Stored};
 use crate::view::{Epochs, View};
-
-/// The log index of a prefetch. Like that of a new entry, it follows those of all stored versions.
-const PREFETCH_INDEX: u64 = 1 << 56;
 
 /// The state of one Raft group on one disk. Any number of queries can run concurrently with one apply.
 ///
@@ -146,18 +144,6 @@ impl GroupStore {
         }
         *live = Live { state, origin, marker: Some(marker.to_vec()), pointed: true };
         Ok(results)
-    }
-
-    /// Loads the rows that `batch` needs into the caches, by applying it to a view and discarding the result. Does not
-    /// delay applies. Blocks on the database, until `cancelled` is set or a read fails.
-    pub fn prefetch(&self, batch: &Batch, cancelled: &AtomicBool) {
-        let view = self.view().until(cancelled);
-        // A partly loaded backup is inconsistent, and rejects commands anyway.
-        if let Ok(None | Some(Loading { is_finished: true, .. })) = view.load(&view.keys.loading())
-            && let Ok(Some(state)) = view.load(&view.keys.state())
-        {
-            let _ = Applier::new(view.overlay(), view.keys, self.group, state).entry(PREFETCH_INDEX, batch);
-        }
     }
 
     /// Evaluates a query against the applied state. Blocks on the database.
