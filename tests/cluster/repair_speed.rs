@@ -144,8 +144,7 @@ impl Rig {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_the_disks_of_other_nodes_tell_repair_from_clients() {
-    // The priority depends on which holders the restarted node already knows to be up and complete.
-    const SAMPLE: &str = "cairn_background_disk_operations_total";
+    const SAMPLE: &str = r#"cairn_background_disk_operations_total{priority="repair"}"#;
     let mut rig = Rig::start(false).await;
     rig.store(3).await;
     let on_sources = async |rig: &Rig| rig.metric(1, SAMPLE).await + rig.metric(2, SAMPLE).await;
@@ -153,6 +152,8 @@ async fn in_full_the_disks_of_other_nodes_tell_repair_from_clients() {
     rig.put_and_get().await;
     assert!(on_sources(&rig).await <= before);
     rig.empty_first_disk().await;
+    // The node's saved map may be outdated, and only a leader can supply the current one.
+    eventually("the root group has a leader", TIMEOUT, async || rig.cluster.run(&["user", "list"]).await.0 == 0).await;
     rig.cluster.restart(0);
     eventually("the sources count each read", TIMEOUT, async || on_sources(&rig).await >= before + 3.0).await;
     rig.cluster.wait_until_healthy(TIMEOUT).await;

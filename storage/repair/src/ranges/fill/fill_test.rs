@@ -1,4 +1,5 @@
 use bytes::Bytes;
+use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::types::{DiskState, Epoch, Scheme};
 
 use super::*;
@@ -97,6 +98,15 @@ async fn marked_copies_are_pulled_only_if_referenced_and_unreadable_ones_are_que
     assert_eq!(test.fill().await, Outcome::Finished);
     assert_eq!([garbage, marked, young, lost, elsewhere].map(|id| test.has(id)), [false, true, true, false, true]);
     assert_eq!(*test.world.cluster.damaged.lock(), [lost.hash]);
+}
+
+#[tokio::test]
+async fn a_pass_stops_being_urgent_once_another_slot_is_complete() {
+    let test = Test::new(row(&[1, 2, 3], &[1, 3], &[]), None);
+    let (id, filler, map) = (test.copy(0, 8, &[2]), test.filler(), test.world.client().map());
+    assert_eq!(filler.puller(&map).priority(id), Priority::Urgent);
+    test.world.change_map(|map| map.layout.copies = Some(crate::fake::table(1, &[1, 2, 3], &[1])));
+    assert_eq!(filler.puller(&map).priority(id), Priority::Repair);
 }
 
 #[tokio::test]

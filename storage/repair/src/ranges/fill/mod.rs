@@ -168,6 +168,10 @@ async fn step(disk: &RangeDisk, filler: &Filler<'_>, map: &ClusterMap) -> Result
         let note = off_thread(move || store.note(FILLED_NOTE)).await??;
         progress.has_note.store(note.is_some(), Ordering::Release);
     }
+    if progress.lacks_pieces(map, disk.id) {
+        // The map that a node starts with may show complete slots as filling, which would make the refill urgent.
+        disk.world.client().refreshed_map().await;
+    }
     let outcome = filler.pass(map).await;
     if outcome == Outcome::Finished && progress.is_refilling() && takes_pieces(map, disk.id) {
         // The map that a node starts with may lack some of the disk's slots.

@@ -180,9 +180,11 @@ impl Puller<'_> {
         reservation
     }
 
-    /// Returns the priority of fetching `id`, by the other holders of its row that are up now.
-    fn priority(&self, id: ChunkId) -> Priority {
-        let Some(table) = self.map.layout.table(id.form()) else { return Priority::Repair };
+    /// Returns the priority of fetching `id`, by the other holders of its row that are up and complete now.
+    pub fn priority(&self, id: ChunkId) -> Priority {
+        // A pass keeps its map while other disks finish filling.
+        let map = self.world.client().map();
+        let Some(table) = map.layout.table(id.form()) else { return Priority::Repair };
         let (row, needed) = (table.row_of(&id), id.shard().map_or(1, |shard| shard.scheme().data()));
         let spare = spare_pieces(id.form(), row, |disk| disk != self.disk && self.world.client().is_up(disk));
         if needed.saturating_add_signed(spare) >= row.slots.len() { Priority::Low } else { Priority::of_repair(spare) }

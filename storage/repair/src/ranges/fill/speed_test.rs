@@ -60,12 +60,16 @@ async fn fill(world: &Fake, clients: usize) -> f64 {
 #[tokio::test(start_paused = true)]
 async fn copies_are_rebuilt_at_a_share_of_the_disk_that_grows_with_the_risk() {
     let world = cluster(row(&[1, 2, 3], &[1], &[(4, 0)]), None, &[2, 3, 4]);
-    let mut rates = vec![fill(&world, 0).await, fill(&world, 4).await];
+    let mut rates = vec![fill(&world, 4).await];
     for lost in [4, 3] {
         world.cluster.down.lock().insert(disk_id(lost));
         rates.push(fill(&world, 4).await);
     }
-    let expected = [0.6..1.0, 0.1..0.2, 0.25..0.5, 0.5..0.8];
+    // The idle case is last, because the schedulers would charge its work to the first seconds of the next case.
+    world.cluster.down.lock().clear();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    rates.push(fill(&world, 0).await);
+    let expected = [0.12..0.2, 0.25..0.5, 0.5..0.8, 0.6..1.0];
     assert!(expected.iter().zip(&rates).all(|(range, rate)| range.contains(rate)), "{rates:?}");
 }
 
