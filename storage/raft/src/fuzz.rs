@@ -128,6 +128,7 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         Body::SetVoters(vec![(ReplicaId(2), DISK)]),
     ];
     bodies.extend(AppendV1::new(&append).map(Body::Append));
+    bodies.extend(AppendV1::new(&append).map(Body::PipelinedAppend));
     let mut replies = vec![
         Reply::Append(crate::group::message::AppendReplyV1::PartialSuccess(last)),
         Reply::Append(crate::group::message::AppendReplyV1::HigherVote(vote)),
@@ -154,7 +155,7 @@ pub fn raft_message(data: &[u8]) -> bool {
     if *kind % 2 == 1 {
         return holds(bytes, |bytes| Reply::decode(bytes).ok(), |reply| reply.encode().to_vec());
     }
-    if let Ok(Message { body: Body::Append(append), .. }) = Message::decode(bytes)
+    if let Ok(Message { body: Body::Append(append) | Body::PipelinedAppend(append), .. }) = Message::decode(bytes)
         && let Ok(request) = append.into_request()
     {
         let again = AppendV1::new(&request).expect("a decoded request encodes");

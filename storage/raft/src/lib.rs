@@ -19,6 +19,7 @@ mod apply_gate;
 mod consensus;
 mod disk_db;
 mod entry_limit;
+mod entry_window;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
@@ -31,6 +32,7 @@ mod proposer;
 mod reader;
 mod replica_tasks;
 mod retention;
+mod round_trips;
 mod settings;
 mod sole_voter;
 mod state_machine;

@@ -10,16 +10,17 @@ use cairn_storage_api::meta::{Batch, Envelope, Outcome, Rejection};
 use cairn_storage_base::memory::{self, Part};
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId, now_ms};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::consensus::{Consensus, Proposal, codec};
 use crate::entry_limit::EntryLimit;
+use crate::entry_window::{EntrySize, EntryWindow};
 use crate::lease::{Leases, WriteGuard};
 use crate::log_store::Log;
 use crate::replica_tasks::ReplicaTasks;
+use crate::round_trips::RoundTrips;
 use crate::settings::Settings;
 use crate::state_machine::Raft;
 
@@ -99,6 +100,7 @@ impl Proposer {
         raft: Raft,
         log: Log,
         entry_limit: Arc<EntryLimit>,
+        round_trips: Arc<RoundTrips>,
         settings: &Settings,
         owner: &ReplicaTasks,
     ) -> Self {
@@ -112,6 +114,7 @@ impl Proposer {
             queue: receiver,
             held: None,
             entry_limit,
+            round_trips,
             max_commands: settings.entry_commands,
             max_bytes: settings.entry_bytes,
             max_in_flight: settings.entries_in_flight,
@@ -188,6 +191,7 @@ struct Task {
     /// The command that did not fit into the previous log entry, and starts the next one.
     held: Option<Pending>,
     entry_limit: Arc<EntryLimit>,
+    round_trips: Arc<RoundTrips>,
     max_commands: usize,
     max_bytes: usize,
     max_in_flight: usize,
@@ -197,12 +201,10 @@ struct Task {
 
 impl Task {
     async fn run(mut self) {
-        let mut in_flight = FuturesUnordered::new();
+        let mut in_flight = EntryWindow::new(self.max_in_flight);
         loop {
-            if in_flight.len() >= self.max_in_flight {
-                in_flight.next().await;
-                continue;
-            }
+            let full = EntrySize { commands: self.command_limit(), bytes: self.max_bytes };
+            in_flight.ready(full, || self.round_trip()).await;
             let rest = rest(self.log.bytes(), self.log.holds().limit(self.log_bound));
             if !rest.is_zero() {
                 metrics::counter!("cairn_raft_slowed_total").increment(1);
@@ -224,16 +226,27 @@ impl Task {
                 },
             };
             let entry = self.gather(first);
-            in_flight.push(Self::write(self.raft.clone(), entry, self.figures.seconds.clone()));
+            let size = EntrySize { commands: entry.len(), bytes: entry.iter().map(|next| next.encoded.len()).sum() };
+            in_flight.push(size, Self::write(self.raft.clone(), entry, self.figures.seconds.clone()));
         }
         while in_flight.next().await.is_some() {}
+    }
+
+    fn command_limit(&self) -> usize {
+        self.max_commands.min(self.entry_limit.commands())
+    }
+
+    /// Returns the network's round-trip time to a majority, if it is known.
+    fn round_trip(&self) -> Option<Duration> {
+        let voters: Vec<_> = self.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect();
+        self.round_trips.to_majority(&voters, tokio::time::Instant::now())
     }
 
     /// Takes queued commands, up to the limits of one entry.
     fn gather(&mut self, first: Pending) -> Vec<Pending> {
         let mut bytes = first.encoded.len();
         let mut entry = vec![first];
-        while entry.len() < self.max_commands.min(self.entry_limit.commands())
+        while entry.len() < self.command_limit()
             && let Ok(next) = self.queue.try_recv()
         {
             if next.waiter.is_closed() {

@@ -21,7 +21,8 @@ pub struct Settings {
     pub entry_commands: usize,
     /// The maximum bytes of encoded commands per log entry, unless a single command is larger.
     pub entry_bytes: usize,
-    /// The maximum number of log entries that a leader has in flight.
+    /// The maximum number of full log entries that a leader has in flight. While the network takes most of the commit
+    /// time, their commands may be spread over more entries.
     pub entries_in_flight: usize,
     /// The maximum number of commands waiting to be batched. Further commands get `Busy`.
     pub queued_commands: usize,

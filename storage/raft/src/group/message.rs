@@ -75,6 +75,8 @@ pub(crate) enum Body {
     SnapshotProgress {
         transfer: u64,
     },
+    /// An append that was sent before the previous one was acknowledged, from cluster level 6.
+    PipelinedAppend(AppendV1),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -150,6 +152,15 @@ impl AppendV1 {
                 .map(|entry| codec::encode_entry(entry).map(ByteBuf::from))
                 .collect::<Result<_, _>>()?,
         })
+    }
+
+    pub(crate) fn previous(&self) -> Option<LogId> {
+        self.previous.map(LogId::from)
+    }
+
+    /// Returns the size of the encoded entries.
+    pub(crate) fn bytes(&self) -> usize {
+        self.entries.iter().map(|entry| entry.len()).sum()
     }
 
     pub(crate) fn into_request(self) -> Result<AppendEntriesRequest<Consensus>, FormatError> {

@@ -7,6 +7,7 @@ mod lag;
 mod membership;
 pub(crate) mod message;
 pub(crate) mod network;
+mod pipeline;
 mod read;
 pub(crate) mod repair;
 pub(crate) mod replica;

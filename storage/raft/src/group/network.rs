@@ -2,7 +2,7 @@
 //! transport. This module only routes messages.
 
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_storage_base::types::{DiskId, GroupId, Level, ReplicaId};
@@ -13,19 +13,23 @@ use openraft::errors::{ErrorSource, RPCError, ReplicationClosed, StreamingError,
 use openraft::impls::BoxedErrorSource;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, StorageError};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::append_size::AppendSize;
 use super::message::{Address, AppendV1, Body, Message, Reply};
+use super::pipeline::flow::{Budget, wait_for_log};
+use super::pipeline::send::{Link, Request, Response, replicate};
 use super::replica::Replica;
 use super::replicas::Inner;
 use super::snapshot::send::{Peer, SendError, Statistics, Transfer};
-use crate::consensus::{Consensus, Entry, LogId, Payload, Snapshot, Vote};
+use crate::consensus::{Consensus, LogId, Snapshot, Vote};
 use crate::lease::Leases;
+use crate::round_trips::RoundTrips;
 use crate::state_machine::SnapshotData;
 
 /// A message did not arrive, or its reply did not come back.
@@ -57,12 +61,11 @@ type Failure = RPCError<Consensus>;
 /// snapshot is installed.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The response time of an append with more bytes than this measures the link's rate rather than its delay.
+const MAX_SAMPLE_BYTES: usize = 32 << 10;
+
 fn unreachable(why: impl ToString) -> Unreachable<Consensus> {
     Unreachable::from_string(why)
-}
-
-fn payload_len(entry: &Entry) -> usize {
-    if let Payload::Normal(proposal) = &entry.payload { proposal.encoded().len() } else { 0 }
 }
 
 /// Creates one replica's connections to the other members of its group.
@@ -72,13 +75,24 @@ pub(crate) struct Connections {
     /// The disk of the sending replica.
     pub(crate) disk: DiskId,
     pub(crate) leases: Arc<Leases>,
+    pub(crate) round_trips: Arc<RoundTrips>,
+    pub(crate) budget: Budget,
 }
 
 impl Connections {
     fn to(&self, target: ReplicaId, disk: DiskId, pipelined: bool) -> Connection {
-        let (registry, leases) = (self.registry.clone(), self.leases.clone());
-        let append_size = AppendSize::new();
-        Connection { registry, leases, group: self.group, from: self.disk, target, disk, pipelined, append_size }
+        Connection {
+            registry: self.registry.clone(),
+            leases: self.leases.clone(),
+            group: self.group,
+            from: self.disk,
+            target,
+            disk,
+            pipelined,
+            append_size: Mutex::new(AppendSize::new()),
+            round_trips: self.round_trips.clone(),
+            budget: self.budget.clone(),
+        }
     }
 }
 
@@ -105,7 +119,9 @@ pub struct Connection {
     disk: DiskId,
     /// Whether the connection carries a stream of appends, rather than single heartbeats.
     pipelined: bool,
-    append_size: AppendSize,
+    append_size: Mutex<AppendSize>,
+    round_trips: Arc<RoundTrips>,
+    budget: Budget,
 }
 
 enum Route {
@@ -128,6 +144,11 @@ impl Connection {
         }
     }
 
+    /// Returns the sending replica, if it is running.
+    fn sender(&self) -> Option<Arc<Replica>> {
+        self.registry.upgrade()?.replicas(self.group).iter().find(|sender| sender.disk.disk() == self.from).cloned()
+    }
+
     async fn send(
         &self,
         transport: &dyn RemoteTransport,
@@ -140,6 +161,47 @@ impl Connection {
         match Reply::decode(&reply).map_err(unreachable)? {
             Reply::Refused(why) | Reply::Unavailable(why) => Err(unreachable(why)),
             reply => Ok(reply),
+        }
+    }
+}
+
+impl Link for Connection {
+    fn append(&self, request: Request, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, Response> {
+        Box::pin(async move {
+            let (transport, to) = match self.route()? {
+                Route::Remote(transport, to) => (transport, to),
+                Route::Local(replica) => {
+                    let response = replica.append(request).await.map_err(unreachable)?;
+                    self.round_trips.record(self.target, Duration::ZERO, Instant::now());
+                    return Ok(response);
+                }
+            };
+            let append = AppendV1::new(&request).map_err(unreachable)?;
+            // The budget covers only the encoded message.
+            drop(request);
+            // Nothing is pipelined without samples, so an older release gets only messages that it knows.
+            let is_sample = append.bytes() <= MAX_SAMPLE_BYTES && transport.level() >= Level::V6;
+            let body = if is_pipelined { Body::PipelinedAppend(append) } else { Body::Append(append) };
+            let started = Instant::now();
+            let Reply::Append(reply) = self.send(&*transport, to, body, timeout).await? else {
+                return Err(unreachable("unexpected reply type").into());
+            };
+            if is_sample {
+                let now = Instant::now();
+                self.round_trips.record(self.target, now - started, now);
+            }
+            Ok(reply.into())
+        })
+    }
+
+    fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.to_follower(self.target, Instant::now())
+    }
+
+    fn wait_for_entry_after(&self, sent: Option<LogId>) -> BoxFuture<'_, ()> {
+        match self.sender() {
+            Some(sender) => Box::pin(wait_for_log(sender.raft.data_metrics(), move |last| last > sent)),
+            None => Box::pin(std::future::pending()),
         }
     }
 }
@@ -168,36 +230,8 @@ impl Peer for Connection {
 impl RaftNetworkV2<Consensus> for Connection {
     type SnapshotData = SnapshotData;
 
-    async fn append_entries(
-        &mut self,
-        mut request: AppendEntriesRequest<Consensus>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Consensus>, Failure> {
-        match self.route()? {
-            Route::Local(replica) => Ok(replica.append(request).await.map_err(unreachable)?),
-            Route::Remote(transport, to) => {
-                let (count, bytes, timeout) = self.append_size.next(request.entries.iter().map(payload_len));
-                let is_partial = count < request.entries.len();
-                request.entries.truncate(count);
-                let last = request.entries.last().map(|entry| entry.log_id);
-                if is_partial {
-                    // The follower's entries after these are not known to match.
-                    request.leader_commit = request.leader_commit.min(last);
-                }
-                // An append waits for an fsync at the receiver. A heartbeat waits only if it queues behind an append.
-                let timeout = if count == 0 { option.soft_ttl() } else { timeout };
-                let (body, started) = (Body::Append(AppendV1::new(&request).map_err(unreachable)?), Instant::now());
-                let reply = self.send(&*transport, to, body, timeout).await;
-                self.append_size.record(bytes, started.elapsed(), reply.is_ok());
-                match reply? {
-                    Reply::Append(reply) => Ok(match reply.into() {
-                        AppendEntriesResponse::Success if is_partial => AppendEntriesResponse::PartialSuccess(last),
-                        response => response,
-                    }),
-                    _ => Err(unreachable("unexpected reply type").into()),
-                }
-            }
-        }
+    async fn append_entries(&mut self, request: Request, option: RPCOption) -> Response {
+        self.append(request, false, option.soft_ttl()).await
     }
 
     fn stream_append<'s, S>(
@@ -228,7 +262,11 @@ impl RaftNetworkV2<Consensus> for Connection {
             let output = output.chain(refusal.filter_map(std::future::ready));
             return Box::pin(async move { Ok(output.boxed()) });
         }
-        stream_append_sequential(self, input, option)
+        if !self.pipelined {
+            return stream_append_sequential(self, input, option);
+        }
+        let output = replicate(&*self, &self.append_size, &self.budget, option.soft_ttl(), input.boxed());
+        Box::pin(async move { Ok(output) })
     }
 
     async fn vote(
@@ -291,7 +329,7 @@ impl RaftNetworkV2<Consensus> for Connection {
         let Snapshot { meta, snapshot: frames } = snapshot;
         let (group, replica) = (self.group, self.target);
         let found = self.registry.upgrade().and_then(|registry| {
-            let sender = registry.replicas(group).iter().find(|sender| sender.disk.disk() == self.from)?.clone();
+            let sender = self.sender()?;
             let hold = sender.log.holds().begin(replica, meta.last_log_id.as_ref().map_or(0, LogId::index));
             let level = registry.level();
             Some((Arc::downgrade(&sender.disk), hold, level, registry.snapshot_frames.clone()))

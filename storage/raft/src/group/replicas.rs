@@ -17,6 +17,7 @@ use tokio::task::AbortHandle;
 
 use super::heartbeat::{self, HeartbeatState};
 use super::network::{Connections, RemoteTransport};
+use super::pipeline::flow::Budget;
 use super::read::ReadRounds;
 use super::replica::{Ended, Replica, ReplicaStatus};
 use super::snapshot::receive::SnapshotReceiver;
@@ -31,6 +32,7 @@ use crate::log_store::Log;
 use crate::proposer::Proposer;
 use crate::reader::Reader;
 use crate::replica_tasks::ReplicaTasks;
+use crate::round_trips::RoundTrips;
 use crate::settings::Settings;
 use crate::state_machine::{Raft, StateMachine};
 use crate::store::Stores;
@@ -93,6 +95,8 @@ pub(crate) struct Inner {
     pub(super) stalls: Mutex<super::stall::Stalls>,
     /// Limits the frames that all outgoing snapshots hold in memory.
     pub(super) snapshot_frames: Arc<tokio::sync::Semaphore>,
+    outgoing_appends: Budget,
+    pub(super) incoming_appends: Budget,
     /// Held while a disk's damaged metadata is repaired.
     pub(crate) repair_turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -183,6 +187,8 @@ impl Replicas {
             lags: Mutex::default(),
             stalls: Mutex::default(),
             snapshot_frames: super::snapshot::send::frame_budget(),
+            outgoing_appends: Budget::outgoing(),
+            incoming_appends: Budget::incoming(),
             repair_turn: Arc::default(),
         });
         *inner.upkeep.lock() = vec![
@@ -252,8 +258,15 @@ impl Replicas {
         }
         let (next, installed, broken) = (machine.next(), machine.installed(), machine.broken());
         let (gate, unrepeatable, entry_limit) = (machine.gate(), machine.unrepeatable(), machine.entry_limit());
-        let connections =
-            Connections { registry: Arc::downgrade(&self.inner), group, disk: db.disk(), leases: log.leases().clone() };
+        let round_trips = Arc::new(RoundTrips::default());
+        let connections = Connections {
+            registry: Arc::downgrade(&self.inner),
+            group,
+            disk: db.disk(),
+            leases: log.leases().clone(),
+            round_trips: round_trips.clone(),
+            budget: self.inner.outgoing_appends.clone(),
+        };
         let raft = Raft::new(replica, self.inner.config.clone(), connections, log.clone(), machine).await;
         // `Raft::new` replays committed entries, so state machine and log errors can surface here.
         let raft = raft.map_err(|error| match broken.get() {
@@ -266,7 +279,7 @@ impl Replicas {
             group,
             id: replica,
             disk: db.clone(),
-            proposer: Proposer::start(group, raft.clone(), log.clone(), entry_limit, settings, &tasks),
+            proposer: Proposer::start(group, raft.clone(), log.clone(), entry_limit, round_trips, settings, &tasks),
             reader: Reader::new(db.clone(), store.clone()),
             rounds: ReadRounds::start(replica, raft.clone(), log.clone(), settings, &tasks),
             pulse: HeartbeatState::start(raft.clone(), &tasks),

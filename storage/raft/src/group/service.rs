@@ -323,6 +323,10 @@ impl Replicas {
             Body::Command(_) | Body::Query(_) | Body::AddLearner { .. } | Body::SetVoters(_) => {
                 serve_request(target, &replicas, message.body, self.inner.level()).await
             }
+            Body::PipelinedAppend(append) => {
+                let reply = target.append_in_order(append, &self.inner.incoming_appends).await;
+                reply.map_or_else(|error| Reply::Unavailable(error.to_string()), Reply::Append)
+            }
             body => serve_peer(target, body).await.unwrap_or_else(|error| Reply::Unavailable(error.to_string())),
         }
     }

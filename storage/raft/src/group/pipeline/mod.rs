@@ -1,0 +1,6 @@
+//! Pipelined replication to followers in other processes. An append is *pipelined* if it is sent before the previous one
+//! is acknowledged. Each is a request of its own, so it may overtake that one.
+
+pub(super) mod flow;
+mod receive;
+pub(super) mod send;

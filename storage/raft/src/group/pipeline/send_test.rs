@@ -1,0 +1,156 @@
+//! Tests of the window of appends, against a scripted follower and in paused time.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_storage_api::meta::Batch;
+use cairn_storage_base::types::ReplicaId;
+use tokio::sync::Semaphore;
+
+use super::*;
+use crate::consensus::{Proposal, Vote};
+
+const ROUND_TRIP: Duration = Duration::from_millis(30);
+
+fn vote() -> Vote {
+    Vote::new_committed(1, ReplicaId(1))
+}
+
+/// Returns consecutive requests with these numbers of entries, from index 1.
+fn requests(counts: &[u64], entry_bytes: usize) -> Vec<Request> {
+    let proposal = Proposal::new(Batch { stamped_ms: 0, envelopes: Vec::new() }, Bytes::from(vec![0; entry_bytes]));
+    let id = |index| LogId::new(vote().leader_id, index);
+    let entry = |index| Entry { log_id: id(index), payload: Payload::Normal(proposal.clone()) };
+    let mut last = 0;
+    let request = |count: &u64| {
+        let previous = last;
+        last += count;
+        let entries = (previous + 1..=last).map(entry).collect();
+        Request { vote: vote(), prev_log_id: Some(id(previous)), entries, leader_commit: None }
+    };
+    counts.iter().map(request).collect()
+}
+
+struct Follower {
+    round_trip: Option<Duration>,
+    /// Returns the delay in round trips and the response, given the number of the append, from 1.
+    script: fn(usize) -> (u32, Response),
+    size: Mutex<AppendSize>,
+    budget: Budget,
+    /// When each append was sent.
+    sent: Mutex<Vec<Instant>>,
+    last_index: u64,
+}
+
+impl Link for Follower {
+    fn append(&self, _: Request, _: bool, _: Duration) -> BoxFuture<'_, Response> {
+        self.sent.lock().push(Instant::now());
+        let (round_trips, response) = (self.script)(self.sent.lock().len());
+        tokio::time::sleep(round_trips * ROUND_TRIP).map(|()| response).boxed()
+    }
+
+    fn round_trip(&self) -> Option<Duration> {
+        self.round_trip
+    }
+
+    fn wait_for_entry_after(&self, last: Option<LogId>) -> BoxFuture<'_, ()> {
+        if last.unwrap().index() < self.last_index { async {}.boxed() } else { std::future::pending().boxed() }
+    }
+}
+
+fn success(round_trips: u32) -> (u32, Response) {
+    (round_trips, Ok(AppendEntriesResponse::Success))
+}
+
+impl Follower {
+    fn new(script: fn(usize) -> (u32, Response)) -> Self {
+        let (size, budget) = (Mutex::new(AppendSize::new()), Budget(Arc::new(Semaphore::new(512))));
+        Self { round_trip: Some(ROUND_TRIP), script, size, budget, sent: Mutex::default(), last_index: u64::MAX }
+    }
+
+    /// Returns each result's acknowledged index, or `None` for a failure, with the round trips until then.
+    async fn receive(&self, requests: Vec<Request>) -> Vec<(Option<u64>, u128)> {
+        let (begun, free) = (Instant::now(), self.budget.0.available_permits());
+        let output = replicate(self, &self.size, &self.budget, ROUND_TRIP, stream::iter(requests).boxed());
+        let index = |progress: Progress| Some(progress.ok()?.ok()??.index());
+        let round_trips = || begun.elapsed().as_millis() / ROUND_TRIP.as_millis();
+        let results = output.map(|progress| (index(progress), round_trips())).collect().await;
+        assert_eq!(self.budget.0.available_permits(), free);
+        results
+    }
+
+    /// Returns the numbers of appends that were sent together.
+    async fn bursts(&self, appends: usize, bytes: usize) -> Vec<usize> {
+        assert_eq!(self.receive(requests(&vec![1; appends], bytes)).await.len(), appends);
+        self.sent.lock().chunk_by(|a, b| a == b).map(<[_]>::len).collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_window_doubles_up_to_its_limits_of_bytes_and_appends() {
+    assert_eq!(Follower::new(|_| success(1)).bursts(31, 1 << 20).await, [1, 2, 4, 8, 8, 8]);
+    assert_eq!(Follower::new(|_| success(1)).bursts(81, 4096).await, [1, 16, 32, 32]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_nearby_or_slow_follower_gets_one_append_at_a_time() {
+    for round_trip in [None, Some(MIN_PIPELINED / 2)] {
+        assert_eq!(Follower { round_trip, ..Follower::new(|_| success(1)) }.bursts(4, 10).await, [1; 4]);
+    }
+    let slows_down = Follower::new(|number| success(if number < 8 { 1 } else { 20 }));
+    assert_eq!(slows_down.bursts(18, 1 << 20).await, [1, 2, 4, 8, 1, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replication_continues_without_budget() {
+    let follower = Follower { budget: Budget(Arc::new(Semaphore::new(0))), ..Follower::new(|_| success(1)) };
+    assert_eq!(follower.bursts(4, 10).await, [1; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_keep_the_order_of_the_requests() {
+    let follower = Follower::new(|number| success(if number == 2 { 3 } else { 1 }));
+    assert_eq!(follower.receive(requests(&[1; 3], 10)).await, [(Some(1), 1), (Some(2), 4), (Some(3), 4)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_acknowledged_after_a_lost_append() {
+    let follower =
+        Follower::new(
+            |number| if number == 2 { (3, Err(Unreachable::from_string("lost").into())) } else { success(1) },
+        );
+    assert_eq!(follower.receive(requests(&[1; 4], 10)).await, [(Some(1), 1), (None, 4)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conflict_is_reported_only_if_reordering_cannot_explain_it() {
+    let follower =
+        Follower::new(|number| if number < 3 { success(1) } else { (1, Ok(AppendEntriesResponse::Conflict)) });
+    assert_eq!(follower.receive(requests(&[1; 4], 10)).await, [(Some(1), 1), (Some(2), 2)]);
+    assert_eq!(follower.receive(requests(&[1; 4], 10)).await, [(None, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_success_cannot_confirm_leadership_for_a_later_empty_append() {
+    for units in [0, 8] {
+        let deposes = |number| if number < 3 { success(1) } else { (1, Ok(AppendEntriesResponse::HigherVote(vote()))) };
+        let follower = Follower { budget: Budget(Arc::new(Semaphore::new(units))), ..Follower::new(deposes) };
+        let results = follower.receive(requests(&[1, 1, 0], 10)).await;
+        assert!(matches!(results[..], [(Some(1), _), (None, _)]), "{results:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_append_delays_neither_the_next_entry_nor_the_previous() {
+    let follower = Follower { last_index: 2, ..Follower::new(|_| success(1)) };
+    let results = follower.receive(requests(&[1, 0, 1, 0], 10)).await;
+    assert_eq!(results, [(Some(1), 1), (Some(1), 2), (Some(2), 2), (Some(2), 3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_follows_an_append_that_was_shortened_for_a_slow_link() {
+    let follower = Follower::new(|_| success(1));
+    follower.size.lock().record(0, Duration::from_secs(5), false);
+    assert_eq!(follower.receive(requests(&[1, 5, 1], 16 << 10)).await, [(Some(1), 1), (Some(3), 2)]);
+    assert_eq!(follower.sent.lock().len(), 2);
+}

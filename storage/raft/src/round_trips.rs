@@ -1,0 +1,85 @@
+//! Estimates the network's round-trip time from a leader to each follower. Pure.
+//!
+//! The estimate is the fastest recent response, which leaves out the time spent waiting for a disk or a CPU. Pipelining
+//! hides only the network's delay. For the other two, larger batches are better.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_storage_base::types::ReplicaId;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// Below this round-trip time, neither entries nor appends are pipelined.
+pub(crate) const MIN_PIPELINED: Duration = Duration::from_millis(1);
+/// A sample counts for one to two such periods: long enough for a busy follower to respond promptly once.
+const PERIOD: Duration = Duration::from_secs(60);
+/// A follower that has been silent for this long has no estimate.
+const MAX_SILENCE: Duration = Duration::from_secs(5);
+
+/// The round-trip times from one replica to the others of its group.
+#[derive(Default)]
+pub(crate) struct RoundTrips(Mutex<BTreeMap<ReplicaId, Samples>>);
+
+struct Samples {
+    /// The minimum of the previous period, and of the current one.
+    fastest: (Duration, Duration),
+    period_start: Instant,
+    latest: Instant,
+}
+
+impl RoundTrips {
+    /// Records that `follower` responded to a small request after the time `took`.
+    pub(crate) fn record(&self, follower: ReplicaId, took: Duration, now: Instant) {
+        let mut all = self.0.lock();
+        all.retain(|_, samples| now - samples.latest < PERIOD);
+        let samples = all.entry(follower).or_insert(Samples { fastest: (took, took), period_start: now, latest: now });
+        if now - samples.period_start >= PERIOD {
+            (samples.fastest, samples.period_start) = ((samples.fastest.1, took), now);
+        }
+        (samples.fastest.1, samples.latest) = (samples.fastest.1.min(took), now);
+    }
+
+    pub(crate) fn to_follower(&self, follower: ReplicaId, now: Instant) -> Option<Duration> {
+        let all = self.0.lock();
+        let (previous, current) = all.get(&follower).filter(|samples| now - samples.latest < MAX_SILENCE)?.fastest;
+        Some(previous.min(current))
+    }
+
+    /// Returns the round-trip time to the nearest responding majority of `voters`, which include the leader.
+    pub(crate) fn to_majority(&self, voters: &[ReplicaId], now: Instant) -> Option<Duration> {
+        let times: Vec<_> = voters.iter().filter_map(|voter| self.to_follower(*voter, now)).collect();
+        let reaches_majority =
+            |time: &Duration| times.iter().filter(|other| *other <= time).count() >= voters.len() / 2;
+        times.iter().copied().filter(reaches_majority).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn only_a_lasting_delay_raises_the_estimate() {
+        let (times, start, follower) = (RoundTrips::default(), Instant::now(), ReplicaId(2));
+        times.record(follower, MS, start);
+        let estimates = [1, 2, 3, 4].map(|step| {
+            let now = start + step * PERIOD / 2;
+            times.record(follower, 30 * MS, now);
+            times.to_follower(follower, now).unwrap()
+        });
+        assert_eq!(estimates, [MS, MS, MS, 30 * MS]);
+    }
+
+    #[test]
+    fn the_nearest_voters_that_respond_form_the_majority() {
+        let (times, now, voters) = (RoundTrips::default(), Instant::now(), [1, 2, 3, 4, 5].map(ReplicaId));
+        times.record(voters[1], MS, now);
+        times.record(voters[2], 30 * MS, now);
+        assert_eq!([1, 3, 5].map(|count| times.to_majority(&voters[..count], now)), [None, Some(MS), Some(30 * MS)]);
+        times.record(voters[2], 30 * MS, now + MAX_SILENCE);
+        assert_eq!(times.to_majority(&voters[..3], now + MAX_SILENCE), Some(30 * MS));
+    }
+}
