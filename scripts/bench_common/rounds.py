@@ -47,7 +47,8 @@ class Cell(NamedTuple):
         line = f"{self.workload} --size {self.size}B --connections {self.connections}"
         if self.workload == "get":
             objects = max(self.working_set_mib * MIB // self.size, 1) if self.size >= MIB else 100
-            return f"{line} --objects {objects} --warm-up {'1500ms' if self.size >= MIB else '500ms'}"
+            # A full chunk cache admits a range on its fourth read.
+            return f"{line} --objects {objects} --warm-up {'3s' if self.size >= MIB else '500ms'}"
         # A warm-up lasts at least one request, which takes seconds for a large upload.
         return line if self.size > MIB else f"{line} --warm-up 500ms"
 

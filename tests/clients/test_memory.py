@@ -109,7 +109,9 @@ def test_uploads_take_the_memory_of_the_cache_before_their_chunks_end_early(gate
 
     for _ in range(10):
         s3.put_object(Bucket=bucket, Key="hot", Body=os.urandom(8 << 20))
-        s3.get_object(Bucket=bucket, Key="hot")["Body"].read()
+        # A large chunk is cached by the second read of each range.
+        for start in [*range(0, 8 << 20, 1 << 20)] * 2:
+            s3.get_object(Bucket=bucket, Key="hot", Range=f"bytes={start}-{start + (1 << 20) - 1}")["Body"].read()
     eventually(lambda: used("chunk_cache") > 70 << 20)
     target = "/" + s3.generate_presigned_url("put_object", {"Bucket": bucket, "Key": "slow"}).split("/", 3)[3]
     uploads = [http.client.HTTPConnection("127.0.0.1", service.port, timeout=30) for _ in range(12)]
