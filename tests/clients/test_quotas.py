@@ -57,6 +57,15 @@ def test_a_bucket_holds_what_it_may_and_no_more(s3, bucket, quota):
     s3.put_object(Bucket=bucket, Key="b", Body=b"x" * 200_000)
 
 
+def test_a_new_quota_applies_at_once_to_a_bucket_with_recent_large_uploads(s3, bucket, quota):
+    body = bytes(1 << 20)
+    for key in "ab":
+        s3.put_object(Bucket=bucket, Key=key, Body=body)
+    quota("--objects", "2")
+    with error("QuotaExceeded", 403):
+        s3.put_object(Bucket=bucket, Key="c", Body=body)
+
+
 def test_many_who_write_at_once_do_not_get_past_it(s3, bucket, quota):
     quota("--objects", "5")
 

@@ -84,7 +84,15 @@ async fn load(s3: &S3, len: usize, run_for: Duration) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_loaded_cluster_on_hard_disks_stays_healthy_and_queues_no_repair() {
-    const LEN: usize = 100_000;
+    stays_healthy_under_puts_of(100_000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_commits_that_overlap_third_copies_on_hard_disks_queue_no_repair() {
+    stays_healthy_under_puts_of(super::CHUNK).await;
+}
+
+async fn stays_healthy_under_puts_of(len: usize) {
     const RUN_FOR: Duration = Duration::from_secs(15);
     let Some(rig) = Rig::start(&[], false, Timing::HardDisk).await else { return };
     let (s3, begun) = (rig.cluster.s3(), Instant::now());
@@ -97,13 +105,13 @@ async fn in_full_a_loaded_cluster_on_hard_disks_stays_healthy_and_queues_no_repa
             assert_eq!(status["health"], "healthy", "{status:#}");
         }
     };
-    let (keys, ()) = tokio::join!(load(&s3, LEN, RUN_FOR), watch);
+    let (keys, ()) = tokio::join!(load(&s3, len, RUN_FOR), watch);
     for volume in &rig.volumes {
         assert!(volume.work().busy > RUN_FOR / 2, "the disk was not busy: {:?}", volume.work());
     }
-    assert_eq!(rig.cluster.chunks().await, [(1 + keys.len() * LEN.div_ceil(super::CHUNK)) as u64; 3]);
+    assert_eq!(rig.cluster.chunks().await, [(1 + keys.len() * len.div_ceil(super::CHUNK)) as u64; 3]);
     for key in keys {
-        assert!(s3.get(BUCKET, &key.to_string()).await == Some(body(key, LEN)), "object {key}");
+        assert!(s3.get(BUCKET, &key.to_string()).await == Some(body(key, len)), "object {key}");
     }
 }
 

@@ -21,6 +21,7 @@ mod linearizable;
 mod log_pipe;
 mod mixed_releases;
 mod old_disk;
+mod pending_writes;
 mod post_fault;
 mod power;
 mod proxy;

@@ -1,6 +1,6 @@
 //! Hashes an incoming body: BLAKE3 per chunk, and MD5, SHA-256 and the checksum over the whole body. Encryption or
 //! compression happens after the body hashes and before BLAKE3. Long work runs off the async workers, one batch of the
-//! body's buffers at a time, in order.
+//! body's buffers at a time, in order. While CPUs are idle, the hashes of one batch run in parallel.
 
 use std::sync::Arc;
 
@@ -14,22 +14,30 @@ use cairn_storage_base::runtime;
 use futures::stream::{BoxStream, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinError;
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::cipher::{DataKey, SEGMENT};
 use super::pool::Block;
 use crate::compression::{self, Packer};
 use crate::error::ReadError;
 use crate::multi_md5::Md5;
+use crate::parallel;
 
 /// Batches of body data up to this many bytes are hashed on the calling thread. Their MD5 takes 0.2 ms, which is little
 /// more than waking another thread.
 const MAX_IN_PLACE_LEN: usize = 128 << 10;
+/// Shorter batches are not worth starting threads for.
+const MIN_PARALLEL_LEN: usize = 512 << 10;
 
 /// Limits hashing to one job per CPU. More threads would be no faster, and would delay the async workers that serve
 /// small requests by a time slice each.
 #[derive(Clone)]
-pub(crate) struct HashPermits(Arc<Permits>);
+pub(crate) struct HashPermits {
+    permits: Arc<Permits>,
+    cpus: usize,
+    /// The jobs that wait or run. Permits do not show these, since MD5 runs without one.
+    jobs: TaskTracker,
+}
 
 /// Permission to run one hashing job. `None` for a batch that is hashed on the calling thread.
 type HashPermit = Option<OwnedSemaphorePermit>;
@@ -38,7 +46,17 @@ type Job<T> = AbortOnDropHandle<Result<T, JoinError>>;
 
 impl HashPermits {
     pub(super) fn new() -> Self {
-        Self(Permits::new(runtime::cpus()))
+        Self::for_cpus(runtime::cpus())
+    }
+
+    fn for_cpus(cpus: usize) -> Self {
+        Self { permits: Permits::new(cpus), cpus, jobs: TaskTracker::new() }
+    }
+
+    /// Whether a new job of `len` bytes should run its hashes in parallel. That needs two CPUs for every job. On a
+    /// busier machine, multi-buffer MD5 saves more.
+    fn allows_parallel(&self, len: usize) -> bool {
+        len >= MIN_PARALLEL_LEN && 2 * (self.jobs.len() + 1) <= self.cpus
     }
 
     /// Hashes a body of `len` bytes that is already stored. Drops each piece before it requests the next.
@@ -67,8 +85,9 @@ impl HashPermits {
         bytes: usize,
         work: impl FnOnce(HashPermit) -> T + Send + 'static,
     ) -> Job<T> {
-        let turns = self.0.clone();
+        let (turns, job) = (self.permits.clone(), self.jobs.token());
         AbortOnDropHandle::new(tokio::spawn(async move {
+            let _job = job;
             let turn = turns.acquire(1, size, bytes).await;
             runtime::spawn_blocking(move || work(turn)).await
         }))
@@ -142,6 +161,25 @@ impl Digests {
         }
     }
 
+    /// Adds the pieces to all hashes of the body, with a thread each for MD5 and SHA-256. The calling thread first runs
+    /// `meanwhile`, and then computes the checksums.
+    fn update_in_parallel(&mut self, pieces: &[&[u8]], meanwhile: &mut dyn FnMut()) {
+        let Self { md5, sha256, checksum, crc64, .. } = self;
+        let mut checksums = || {
+            meanwhile();
+            for checksum in checksum.iter_mut().chain(&mut *crc64) {
+                pieces.iter().for_each(|piece| checksum.update(piece));
+            }
+        };
+        let mut others = || match sha256 {
+            Some(sha256) => {
+                parallel::join(&mut checksums, &mut || pieces.iter().for_each(|piece| sha256.update(piece)))
+            }
+            None => checksums(),
+        };
+        parallel::join(&mut others, &mut || pieces.iter().for_each(|piece| md5.update(piece)));
+    }
+
     /// Updates every hash except MD5.
     fn update_others(&mut self, bytes: &[u8]) {
         if let Some(sha256) = &mut self.sha256 {
@@ -190,61 +228,107 @@ pub(crate) enum Transform {
 }
 
 struct Hashers {
-    chunk: blake3::Hasher,
+    chunk: ChunkBuilder,
+    body: Digests,
+}
+
+impl Hashers {
+    fn new(body: Digests, transform: Transform) -> Self {
+        let hasher = blake3::Hasher::new();
+        Self { chunk: ChunkBuilder { hasher, pieces: Vec::new(), length: 0, transform, is_broken: false }, body }
+    }
+
+    /// Hashes a batch of buffers. If they are stored unchanged the chunk hash comes first, so that the chunk is written
+    /// while the slower hashes run. Otherwise the body hashes must see the original bytes first.
+    fn take(
+        &mut self,
+        blocks: Vec<Block>,
+        mut end: Option<oneshot::Sender<Hashed>>,
+        turn: HashPermit,
+        in_parallel: bool,
+    ) {
+        let Self { chunk, body } = self;
+        if chunk.would_change(&blocks) {
+            if in_parallel {
+                body.update_in_parallel(&Vec::from_iter(blocks.iter().map(Block::as_ref)), &mut || {});
+            }
+            for block in blocks {
+                if !in_parallel {
+                    body.update(block.as_ref());
+                }
+                chunk.add_transformed(block);
+            }
+            return chunk.send_to(end);
+        }
+        let pieces = Vec::from_iter(blocks.into_iter().map(Block::freeze));
+        let mut hash_chunk = || {
+            pieces.iter().for_each(|piece| chunk.add_unchanged(piece.clone()));
+            chunk.send_to(end.take());
+        };
+        if in_parallel {
+            body.update_in_parallel(&Vec::from_iter(pieces.iter().map(|piece| &piece[..])), &mut hash_chunk);
+        } else {
+            hash_chunk();
+            body.take(&pieces, turn);
+        }
+    }
+}
+
+/// Transforms, hashes and collects the pieces of one chunk after another.
+struct ChunkBuilder {
+    hasher: blake3::Hasher,
     /// The pieces of the current chunk that have been hashed.
     pieces: Vec<Bytes>,
     /// Total length of `pieces`, in bytes.
     length: usize,
-    body: Digests,
     transform: Transform,
     /// Whether encryption has failed, after which no further chunk is completed.
     is_broken: bool,
 }
 
-impl Hashers {
-    fn new(body: Digests, transform: Transform) -> Self {
-        Self { chunk: blake3::Hasher::new(), pieces: Vec::new(), length: 0, body, transform, is_broken: false }
-    }
-
-    /// Hashes a batch of buffers. If they are stored unchanged the chunk hash comes first, so that the chunk is written
-    /// while the slower hashes run. Otherwise the body hashes must see the original bytes first.
-    fn take(&mut self, blocks: Vec<Block>, end: Option<oneshot::Sender<Hashed>>, turn: HashPermit) {
-        let is_changed = match &self.transform {
+impl ChunkBuilder {
+    fn would_change(&self, blocks: &[Block]) -> bool {
+        match &self.transform {
             Transform::None => false,
             Transform::Encrypt(_) => true,
             Transform::Compress(_) => blocks.iter().any(|block| compression::may_shrink(block.as_ref())),
-        };
-        let new = self.pieces.len();
-        for mut block in blocks {
-            if is_changed {
-                self.body.update(block.as_ref());
-            }
-            match &mut self.transform {
-                Transform::None => {}
-                Transform::Encrypt(key) => {
-                    if !block.seal(key, self.length / SEGMENT) {
-                        tracing::error!("failed to encrypt a chunk");
-                        self.is_broken = true;
-                    }
-                }
-                Transform::Compress(packer) if is_changed => {
-                    let len = packer.compress(block.as_mut());
-                    block.truncate(len);
-                }
-                Transform::Compress(packer) => packer.skip(block.as_ref().len()),
-            }
-            self.add(block.freeze());
         }
-        let unseen = if is_changed { Vec::new() } else { self.pieces[new..].to_vec() };
+    }
+
+    fn add_transformed(&mut self, mut block: Block) {
+        match &mut self.transform {
+            Transform::None => {}
+            Transform::Encrypt(key) => {
+                if !block.seal(key, self.length / SEGMENT) {
+                    tracing::error!("failed to encrypt a chunk");
+                    self.is_broken = true;
+                }
+            }
+            Transform::Compress(packer) => {
+                let len = packer.compress(block.as_mut());
+                block.truncate(len);
+            }
+        }
+        self.add(block.freeze());
+    }
+
+    fn add_unchanged(&mut self, piece: Bytes) {
+        if let Transform::Compress(packer) = &mut self.transform {
+            packer.skip(piece.len());
+        }
+        self.add(piece);
+    }
+
+    /// Ends the chunk, if `end` is set.
+    fn send_to(&mut self, end: Option<oneshot::Sender<Hashed>>) {
         if let Some(end) = end.filter(|_| !self.is_broken) {
             // A dropped receiver means that the upload has already failed.
             let _ = end.send(self.end_chunk());
         }
-        self.body.take(&unseen, turn);
     }
 
     fn add(&mut self, piece: Bytes) {
-        self.chunk.update(&piece);
+        self.hasher.update(&piece);
         self.length += piece.len();
         self.pieces.push(piece);
     }
@@ -255,8 +339,8 @@ impl Hashers {
         if let Some(index) = index {
             self.add(index);
         }
-        let hash = *self.chunk.finalize().as_bytes();
-        self.chunk.reset();
+        let hash = *self.hasher.finalize().as_bytes();
+        self.hasher.reset();
         self.length = 0;
         Hashed { hash, pieces: std::mem::take(&mut self.pieces), is_compressed }
     }
@@ -311,11 +395,12 @@ impl Lane {
         let mut hashers = self.idle().await?;
         let length: usize = blocks.iter().map(|block| block.as_ref().len()).sum();
         self.state = if length <= MAX_IN_PLACE_LEN {
-            hashers.take(blocks, end, None);
+            hashers.take(blocks, end, None, false);
             State::Idle(hashers)
         } else {
+            let in_parallel = self.turns.allows_parallel(length);
             State::Busy(self.turns.run(self.size, length, move |turn| {
-                hashers.take(blocks, end, turn);
+                hashers.take(blocks, end, turn, in_parallel);
                 hashers
             }))
         };
@@ -358,10 +443,38 @@ mod tests {
         Lane::new(Digests::new(false, None), Transform::None, turns.clone(), size)
     }
 
+    #[tokio::test]
+    async fn parallel_hashes_equal_serial_ones() {
+        let body: Bytes = (0..2 * BLOCK).map(|at| (at % 251) as u8).collect();
+        for (is_signed, is_compressed) in [(false, false), (true, false), (true, true)] {
+            let mut results = Vec::new();
+            for cpus in [1, 8] {
+                let transform = if is_compressed { Transform::Compress(Packer::default()) } else { Transform::None };
+                let digests = Digests::of_part(is_signed, Some(ChecksumAlgorithm::Crc32));
+                let mut lane = Lane::new(digests, transform, HashPermits::for_cpus(cpus), Size::Large);
+                assert_eq!(lane.turns.allows_parallel(BLOCK), cpus > 1);
+                lane.feed(batch(body.slice(..BLOCK)).await).await.unwrap();
+                let chunk = lane.end_chunk(batch(body.slice(BLOCK..)).await).await.unwrap().await.unwrap();
+                let Hashes { md5, sha256, checksum, crc64 } = lane.finish().await.unwrap();
+                results.push((chunk.hash, md5, sha256, checksum, crc64));
+            }
+            assert_eq!(results[0], results[1]);
+        }
+    }
+
+    #[tokio::test]
+    async fn hashes_run_in_parallel_only_while_cpus_are_idle() {
+        let permits = HashPermits::for_cpus(2);
+        let other = permits.run(Size::Large, BLOCK, drop);
+        assert!(!permits.allows_parallel(BLOCK));
+        other.await.unwrap().unwrap();
+        assert!(permits.allows_parallel(BLOCK));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_small_body_is_hashed_before_most_of_the_large_ones_that_wait() {
-        let turns = HashPermits(Permits::new(1));
-        let taken = turns.0.try_acquire(1).unwrap();
+        let turns = HashPermits::for_cpus(1);
+        let taken = turns.permits.try_acquire(1).unwrap();
         let mut waiting = Vec::new();
         for size in [[Size::Large; 12].as_slice(), &[Size::Small]].concat() {
             let mut lane = lane(&turns, size);
@@ -370,7 +483,7 @@ mod tests {
             waiting.push((lane, hashed));
         }
         // This waiter is behind the small body, but ahead of the large ones that have not been admitted yet.
-        let next = turns.0.acquire(1, Size::Small, 1);
+        let next = turns.permits.acquire(1, Size::Small, 1);
         let mut next = std::pin::pin!(next);
         assert!(timeout(BLOCKED_TIMEOUT, &mut next).await.is_err());
         drop(taken);
@@ -381,18 +494,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_long_batch_waits_for_a_permit_and_releases_it_without_being_polled() {
-        let turns = HashPermits(Permits::new(1));
+        let turns = HashPermits::for_cpus(1);
         let mut lane = lane(&turns, Size::Small);
         let body: Bytes = (0..=2 * MAX_IN_PLACE_LEN).map(|at| (at % 251) as u8).collect();
         let (short, long) = (batch(body.slice(..MAX_IN_PLACE_LEN)).await, batch(body.slice(MAX_IN_PLACE_LEN..)).await);
-        let taken = turns.0.try_acquire(1).unwrap();
+        let taken = turns.permits.try_acquire(1).unwrap();
         lane.feed(short).await.unwrap();
         assert!(lane.is_idle(), "a short batch needs no permit");
         let mut hashed = lane.end_chunk(long).now_or_never().unwrap().unwrap();
         assert!(timeout(BLOCKED_TIMEOUT, &mut hashed).await.is_err());
         drop(taken);
         assert_eq!(hashed.await.unwrap().hash, *blake3::hash(&body).as_bytes());
-        assert!(timeout(BLOCKED_TIMEOUT, turns.0.acquire(1, Size::Small, 1)).await.is_ok());
+        assert!(timeout(BLOCKED_TIMEOUT, turns.permits.acquire(1, Size::Small, 1)).await.is_ok());
         assert_eq!(lane.finish().await.unwrap().md5[..], <md5::Md5 as md5::Digest>::digest(&body)[..]);
     }
 }

@@ -19,6 +19,7 @@ mod fake;
 mod hash;
 mod intake;
 mod multi_md5;
+mod parallel;
 mod pool;
 mod protection;
 mod quorum;
@@ -51,7 +52,8 @@ use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::record::{Checksum, ChecksumAlgorithm, PartDigests};
 use cairn_storage_base::types::{ChunkId, GroupId, Level, StorageRule};
 use cairn_storage_base::{memory, placement};
-use futures::{Stream, StreamExt};
+use futures::future::BoxFuture;
+use futures::{Stream, StreamExt, TryFutureExt};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -72,7 +74,9 @@ pub use self::settings::DataSettings;
 use self::settings::PlacementFn;
 use self::shared::Shared;
 pub use self::since::Since;
+use self::store::Commit;
 pub use self::stored::{Stored, aged};
+pub use self::write::PendingPieces;
 use self::write::Writer;
 
 /// The data path of this process. One for each process; cheap to clone.
@@ -132,15 +136,35 @@ impl DataPath {
     /// Body errors: `IncompleteBody`, `RequestTimeout`, `XAmzContentSHA256Mismatch`, `SignatureDoesNotMatch`,
     /// `BadDigest`, `InvalidRequest`. Cluster errors: `SlowDown`, `StorageFull`, `ServiceUnavailable`, `InternalError`.
     pub async fn store(&self, group: GroupId, intake: Intake) -> Result<Stored, S3Error> {
-        let (source, spec) = intake.split();
-        store::store(&self.0, group, source, spec, self.1).await.map(|(stored, _)| stored)
+        self.store_with_digests(group, intake).await.map(|(stored, _)| stored)
     }
 
     /// Like [`Self::store`], and also returns the digests. They include the CRC64NVME if it was requested or the body is
     /// an unencrypted part.
     pub async fn store_with_digests(&self, group: GroupId, intake: Intake) -> Result<(Stored, PartDigests), S3Error> {
         let (source, spec) = intake.split();
-        store::store(&self.0, group, source, spec, self.1).await
+        self.store_source(group, source, spec).await
+    }
+
+    /// Like [`Self::store_with_digests`], but the caller waits for the pieces beyond the quorum after its commit.
+    pub fn store_to_quorum(
+        &self,
+        group: GroupId,
+        intake: Intake,
+    ) -> BoxFuture<'_, Result<(Stored, PartDigests, PendingPieces), S3Error>> {
+        let (source, spec) = intake.split();
+        Box::pin(store::store(&self.0, group, source, spec, self.1, Commit::AtQuorum))
+    }
+
+    /// Boxed, so that each calling crate does not compile the write path again.
+    fn store_source(
+        &self,
+        group: GroupId,
+        source: Source,
+        spec: BodySpec,
+    ) -> BoxFuture<'_, Result<(Stored, PartDigests), S3Error>> {
+        let storing = store::store(&self.0, group, source, spec, self.1, Commit::AfterAllPieces);
+        Box::pin(storing.map_ok(|(stored, digests, _)| (stored, digests)))
     }
 
     /// Stores data from within the cluster, as [`Self::store`] does a request body. Used for copies between metadata
@@ -155,7 +179,7 @@ impl DataPath {
         key: Option<DataKey>,
     ) -> Result<Stored, S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline, key };
-        store::store(&self.0, group, Source::Stream(stream.boxed()), spec, self.1).await.map(|(stored, _)| stored)
+        self.store_source(group, Source::Stream(stream.boxed()), spec).await.map(|(stored, _)| stored)
     }
 
     /// Like [`Self::store_stream`] for a part, which is never inline. Also returns the part's digests.
@@ -168,7 +192,7 @@ impl DataPath {
         key: Option<DataKey>,
     ) -> Result<(Stored, PartDigests), S3Error> {
         let spec = BodySpec { length, is_exact: true, sha256: None, md5: None, checksum, may_inline: false, key };
-        store::store(&self.0, group, Source::Stream(stream.boxed()), spec, self.1).await
+        self.store_source(group, Source::Stream(stream.boxed()), spec).await
     }
 
     /// Stores the `len` bytes of a chunk from a backup unchanged, as copies or shards, and replaces damaged pieces of

@@ -42,7 +42,7 @@ pub struct DataSettings {
     /// cluster that survives two failures, a copy that is this late is also written to another disk.
     pub hedge_after: Duration,
     /// How long a fully received body waits for third copies of its chunks that are still being written. Each copy that
-    /// is still missing when the body is committed puts its chunk in the repair queue. On slow disks the wait grows with
+    /// is still missing after the wait puts its chunk in the repair queue. On slow disks the wait grows with
     /// the time that quorums take, up to `hedge_after`.
     pub third_copy_wait: Duration,
     /// How long an upload waits for a chunk's third copy when there is no memory to finish it in the background. The

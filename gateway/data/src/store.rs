@@ -21,7 +21,7 @@ use super::cipher::{SEGMENT, plaintext_len, sealed_len};
 use super::hash::{Digests, Hashed, Hashes, Lane, Transform};
 use super::intake::Source;
 use super::pool::{BLOCK, Block, ChunkMemory, NoBlock, Reservation};
-use super::write::Written;
+use super::write::{PendingPieces, Written};
 use super::{Shared, Since, Stored};
 use crate::boundaries::{Boundaries, WINDOW, can_afford_short_chunk};
 use crate::compression::{FRAME, Packer};
@@ -39,6 +39,14 @@ const RATE_SAMPLE: u64 = 256 << 10;
 /// At most this many times more content-defined chunks are in flight than chunks of a fixed length.
 const MAX_SHORT_CHUNK_FACTOR: usize = 8;
 
+/// When a stored body is returned for its commit.
+#[derive(Clone, Copy)]
+pub(crate) enum Commit {
+    /// After a brief wait for the last copies or shards. None is pending then.
+    AfterAllPieces,
+    AtQuorum,
+}
+
 /// Reads, verifies and stores a whole body. Implements `DataPath::store`, which lists the errors.
 pub(crate) async fn store(
     shared: &Arc<Shared>,
@@ -46,12 +54,13 @@ pub(crate) async fn store(
     mut source: Source,
     spec: BodySpec,
     rule: StorageRule,
-) -> Result<(Stored, PartDigests), S3Error> {
+    commit: Commit,
+) -> Result<(Stored, PartDigests, PendingPieces), S3Error> {
     shared.writer.check_second_node()?;
     let new_digests = if spec.may_inline || spec.key.is_some() { Digests::new } else { Digests::of_part };
     let digests = new_digests(spec.sha256.is_some(), spec.checksum.algorithm);
     let inline = spec.may_inline && spec.length <= shared.settings.inline_max as u64;
-    let mut seal = None;
+    let (mut seal, mut pending) = (None, PendingPieces::default());
     let (hashes, size, (body, since)) = if inline || spec.length == 0 {
         let (hashes, mut bytes) = whole(shared, &mut source, digests, &spec).await?;
         spec.verify(source, &hashes)?;
@@ -69,15 +78,19 @@ pub(crate) async fn store(
         spec.verify(source, &hashes)?;
         let _protection = writes.protection.clone();
         let written = writes.finish().await?;
-        let body = match size {
-            0 => (NewBody::Empty, Since::now()),
-            _ => shared.writer.body(written, shared.settings.third_copy_wait).await?,
-        };
+        let min_wait = shared.settings.third_copy_wait;
+        let body;
+        match commit {
+            _ if size == 0 => body = (NewBody::Empty, Since::now()),
+            Commit::AfterAllPieces => body = shared.writer.body(written, min_wait).await?,
+            Commit::AtQuorum => (body, pending) = shared.writer.body_at_quorum(written, min_wait).await?,
+        }
         (hashes, size, body)
     };
     metrics::counter!("cairn_received_bytes_total").increment(size);
     let md5 = spec.key.as_ref().map_or(hashes.md5, |key| key.etag(hashes.md5));
-    Ok((Stored { size, md5, checksum: hashes.checksum, body, since, seal }, PartDigests { md5, crc64: hashes.crc64 }))
+    let stored = Stored { size, md5, checksum: hashes.checksum, body, since, seal };
+    Ok((stored, PartDigests { md5, crc64: hashes.crc64 }, pending))
 }
 
 /// Reads a short body into its own buffer, since the incoming pieces may be slices that pin large buffers.

@@ -17,6 +17,7 @@ use crate::schema::{
     Cf, KeyRange, bucket_in_setting_key, name_after, referenced_hash, referring_manifest, sealed_id, setting_in,
     target_of, timed, user_in,
 };
+use crate::stored::pending::PendingCounts;
 use crate::stored::{self, GroupState, Stored, StoredRepair, StoredSetting, UploadCount, UploadHandle, UserEpoch};
 use crate::view::View;
 use crate::{read, versions};
@@ -304,6 +305,10 @@ fn evaluate_bucket_query(view: &View<'_>, query: &Query) -> Result<Answer, MetaE
         Query::Garbage(GarbageQuery::State { manifests }) => crate::garbage_state::evaluate(view, manifests),
         Query::References { after, limit } => references(view, after.as_ref(), bounded(*limit)),
         Query::Referrers { hashes, limit } => referrers(view, hashes, bounded(*limit)),
+        Query::PendingWrites => {
+            let counts: PendingCounts = view.load(&view.keys.pending_counts())?.unwrap_or_default();
+            Ok(Answer::PendingWrites(counts.current.saturating_add(counts.previous)))
+        }
         Query::Repairs { limit } => repairs(view, bounded(*limit)),
         Query::BucketsWith { setting } => {
             let mut buckets = Vec::new();

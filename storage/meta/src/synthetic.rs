@@ -78,6 +78,7 @@ impl Load {
             homes: vec![0b111; 8],
             oldest_touch_age_ms: 0,
             round: 0,
+            is_pending: false,
         };
         self.write(self.object_key(place), 64 << 20, id, body)
     }

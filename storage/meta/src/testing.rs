@@ -304,6 +304,7 @@ pub(crate) fn chunks(id: ManifestId, lens: &[u32]) -> (NewBody, u64) {
         disks: vec![DiskId([1; 16]), DiskId([2; 16]), DiskId([3; 16])],
         oldest_touch_age_ms: 0,
         round: 0,
+        is_pending: false,
     };
     (body, lens.iter().map(|len| u64::from(*len)).sum())
 }

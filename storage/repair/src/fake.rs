@@ -233,6 +233,7 @@ impl MetaService for Cluster {
             Query::DueGarbage { limit, .. } => Answer::DueGarbage { hashes: deleted.iter().copied().collect(), limit },
             Query::Garbage(GarbageQuery::State { .. }) => Answer::Garbage(Box::new(self.garbage.lock().clone())),
             Query::UnfinishedRestore => Answer::UnfinishedRestore(None),
+            Query::PendingWrites => Answer::PendingWrites(0),
             Query::Pressure => Answer::Pressure(*self.pressure.lock()),
             Query::References { after, limit } => {
                 let listed = self.references.lock();

@@ -161,6 +161,7 @@ impl Model {
             homes: vec![1],
             oldest_touch_age_ms: self.now - self.touched_ms,
             round: 0,
+            is_pending: false,
         };
         cairn_storage_testing::fixtures::put(BUCKET, "k", 5, body)
     }

@@ -6,7 +6,7 @@ use super::{Cf, Key, Keys, Table};
 
 /// The tables that describe one cluster's disks, logs, clocks and clients rather than its contents. The garbage queue
 /// is among them, because a backup omits the manifests in it.
-const LOCAL: [Table; 17] = [
+const LOCAL: [Table; 19] = [
     Table::Pointer,
     Table::State,
     Table::Marker,
@@ -16,6 +16,8 @@ const LOCAL: [Table; 17] = [
     Table::ReadHold,
     Table::Repair,
     Table::RepairOrder,
+    Table::PendingWrite,
+    Table::PendingCounts,
     Table::Map,
     Table::Pressure,
     Table::Feed,

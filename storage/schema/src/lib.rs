@@ -422,6 +422,18 @@ impl Keys {
         self.general(Table::RepairOrder, &[&queued.to_be_bytes(), hash])
     }
 
+    pub fn pending_write(&self, generation: u64, manifest: ManifestId) -> Key {
+        self.general(Table::PendingWrite, &[&generation.to_be_bytes(), &manifest.0])
+    }
+
+    pub fn pending_writes(&self, generation: u64) -> KeyRange {
+        self.table(Table::PendingWrite, &[&generation.to_be_bytes()])
+    }
+
+    pub fn pending_counts(&self) -> Key {
+        self.general(Table::PendingCounts, &[])
+    }
+
     pub fn repairs(&self) -> KeyRange {
         self.table(Table::RepairOrder, &[])
     }

@@ -32,6 +32,8 @@ pub enum Table {
     ReadHold = 0x32,
     Repair = 0x38,
     RepairOrder = 0x39,
+    PendingWrite = 0x3a,
+    PendingCounts = 0x3b,
     Map = 0x40,
     Pressure = 0x43,
     User = 0x48,

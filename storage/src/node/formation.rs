@@ -172,6 +172,7 @@ fn is_maintenance(command: &Command) -> bool {
             | Command::SetGrace { .. }
             | Command::CollectGarbage { .. }
             | Command::Garbage(_)
+            | Command::Pending(_)
             | Command::QueueRepair { .. }
             | Command::FinishRepair { .. }
             | Command::Share { .. }

@@ -84,6 +84,7 @@ pub(super) async fn put_on(
         homes: vec![(1 << disks.len()) - 1],
         oldest_touch_age_ms: 0,
         round: 0,
+        is_pending: false,
     };
     let command = cairn_storage_testing::fixtures::put(bucket, key, data.len() as u64, body);
     client.command(GROUP, command).await.unwrap().unwrap();

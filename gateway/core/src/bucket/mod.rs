@@ -78,9 +78,20 @@ pub struct Bucket {
     /// The cluster generation when the snapshot was loaded. A disaster recovery starts a new generation, in which the
     /// same epoch may denote different settings.
     pub(crate) generation: Stamp,
+    /// When a query last found that neither the bucket nor its owner has a quota.
+    no_quota_at: Mutex<Option<Instant>>,
 }
 
 impl Bucket {
+    pub fn record_no_quota(&self) {
+        *self.no_quota_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether no quota applied within the last second. This is a hint: one may have been set since.
+    pub fn recently_had_no_quota(&self) -> bool {
+        self.no_quota_at.lock().is_some_and(|at| at.elapsed() < Duration::from_secs(1))
+    }
+
     /// Checks that Object Lock is enabled.
     ///
     /// # Errors
@@ -165,6 +176,7 @@ impl Bucket {
             storage_rules,
             asked,
             generation,
+            no_quota_at: Mutex::default(),
         }
     }
 

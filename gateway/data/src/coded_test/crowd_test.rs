@@ -140,7 +140,8 @@ async fn a_short_body_of_unknown_length_holds_only_its_bytes_while_a_disk_hangs(
         let spec =
             BodySpec { length: 5 << 30, is_exact: false, sha256, md5, checksum, may_inline: true, key: key.clone() };
         let source = Source::Stream(futures::stream::iter([Ok(data.clone())]).boxed());
-        let (stored, _) = store::store(&rig.path.0, GROUP, source, spec, StorageRule::default()).await.unwrap();
+        let (rule, commit) = (StorageRule::default(), store::Commit::AfterAllPieces);
+        let (stored, ..) = store::store(&rig.path.0, GROUP, source, spec, rule, commit).await.unwrap();
         assert!((20_000..20_100).contains(&rig.path.0.pool.in_use()), "{}", rig.path.0.pool.in_use());
         assert!(rig.read_with(&stored.body, 0..data.len(), key).await.unwrap() == data);
     }

@@ -4,6 +4,7 @@
 
 mod copies;
 mod naming;
+mod pending;
 mod puts;
 mod shards;
 mod stragglers;
@@ -30,6 +31,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::copies::FanOut;
 use self::naming::{Piece, Placed, name_disks};
+use self::pending::Confirmations;
+pub use self::pending::PendingPieces;
 use self::puts::Puts;
 use self::stragglers::Stragglers;
 pub(crate) use self::touch::Sought;
@@ -65,6 +68,7 @@ pub(crate) struct Writer {
     /// How long a chunk waits for its last pieces when the memory budget `background` is used up.
     max_wait: Duration,
     stragglers: Arc<Mutex<Stragglers>>,
+    confirmations: Arc<Mutex<Confirmations>>,
     pub(crate) rounds: Arc<KnownRounds>,
     pub(crate) space: Arc<SpaceWait>,
 }
@@ -167,6 +171,7 @@ impl Writer {
             late_after: settings.hedge_after,
             slow: Arc::default(),
             full: Arc::default(),
+            confirmations: Arc::default(),
             in_flight: Permits::new(MAX_IN_FLIGHT),
             queue_timeout: settings.pool_wait,
             background: Arc::new(Semaphore::new(settings.background_bytes.min(Semaphore::MAX_PERMITS))),
@@ -277,15 +282,20 @@ impl Writer {
         })))
     }
 
+    /// Returns how long the pieces in flight are worth waiting for.
+    fn straggler_wait(&self, chunks: &[Written]) -> Duration {
+        let pending = pending_disks(chunks);
+        let are_up = pending.iter().all(|disk| self.client.is_up(*disk));
+        if are_up { self.stragglers.lock().wait_for(&pending, Instant::now()) } else { Duration::ZERO }
+    }
+
     /// Waits for the pieces that are still in flight, with a timeout of at least `min_wait`.
     async fn wait_for_stragglers(&self, chunks: &mut [Written], min_wait: Duration) {
-        let pending = pending_disks(chunks);
         let rest: Vec<_> = chunks.iter_mut().filter_map(|chunk| chunk.rest.take()).collect();
         if rest.is_empty() {
             return;
         }
-        let are_up = pending.iter().all(|disk| self.client.is_up(*disk));
-        let wait = if are_up { self.stragglers.lock().wait_for(&pending, Instant::now()) } else { Duration::ZERO };
+        let wait = self.straggler_wait(chunks);
         if timeout(wait.max(min_wait), futures::future::join_all(rest)).await.is_err() && !wait.is_zero() {
             let late = pending_disks(chunks);
             self.stragglers.lock().record_timeout(&late, Instant::now());
@@ -298,9 +308,13 @@ impl Writer {
     /// without a quorum.
     pub(super) async fn body(&self, mut chunks: Vec<Written>, min_wait: Duration) -> Result<(NewBody, Since), S3Error> {
         self.wait_for_stragglers(&mut chunks, min_wait).await;
+        self.describe(&chunks).await
+    }
+
+    async fn describe(&self, chunks: &[Written]) -> Result<(NewBody, Since), S3Error> {
         let map = self.client.map();
         let (mut placed, mut doubtful) = (Vec::with_capacity(chunks.len()), Vec::new());
-        for chunk in &chunks {
+        for chunk in chunks {
             match chunk.placed(&map, self.place) {
                 Some(disks) => placed.push(disks),
                 None => {
@@ -320,11 +334,12 @@ impl Writer {
         let body = NewBody::Chunks {
             id: ManifestId::ascending(now_ms()),
             round: chunks.iter().map(|chunk| chunk.round).min().unwrap_or(0),
-            chunks: chunks.into_iter().map(|chunk| chunk.entry).collect(),
+            chunks: chunks.iter().map(|chunk| chunk.entry.clone()).collect(),
             disks,
             acknowledged,
             homes,
             oldest_touch_age_ms: chunks_age_ms,
+            is_pending: false,
         };
         Ok((body, since))
     }

@@ -129,14 +129,14 @@ impl Writer {
     /// Touches a body's chunks, and updates their disks, age and round; see `DataPath::retouch`.
     pub(crate) async fn retouch(&self, group: GroupId, body: &mut NewBody) -> Result<Since, S3Error> {
         let sought = self.chunks_of(group, body);
-        let NewBody::Chunks { disks, acknowledged, homes, oldest_touch_age_ms, round, .. } = body else {
+        let NewBody::Chunks { disks, acknowledged, homes, oldest_touch_age_ms, round, is_pending, .. } = body else {
             return Ok(Since::now());
         };
         metrics::counter!("cairn_gc_retouches_total").increment(1);
         // Both must be read before the touches.
         let (current, began) = (self.rounds.fetch(group, Vec::new()).await?.rounds.current, Since::now());
         (*disks, *acknowledged, *homes) = name_disks(&self.find_and_touch(self.client.map(), &sought).await?);
-        (*oldest_touch_age_ms, *round) = (0, current);
+        (*oldest_touch_age_ms, *round, *is_pending) = (0, current, false);
         Ok(began)
     }
 

@@ -30,9 +30,10 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let key = sse::of_upload(&access, &upload, &headers).await?;
     intake.key.clone_from(&key);
 
-    let (stored, digests) = group::store(&access, opened.group, intake, Some((id, number))).await?;
+    let (stored, digests, pending) = group::store(&access, opened.group, intake, Some((id, number))).await?;
     let slot = Slot { access: &access, opened: &opened, upload: id, number, key };
     let record = part::put(slot, stored, digests).await?;
+    pending.finish().await;
     let mut response = Response::new(Body::empty());
     insert_etag(&ETag { md5: record.md5, parts: None }, response.headers_mut());
     encryption::insert(response.headers_mut(), &upload.attributes, &headers);

@@ -8,7 +8,7 @@ use cairn_gateway_core::bucket::Bucket;
 use cairn_gateway_core::encryption::Customer;
 use cairn_gateway_core::gate::Access;
 use cairn_gateway_core::shares;
-use cairn_gateway_data::{DataPath, Intake, Since, Stored, aged};
+use cairn_gateway_data::{DataPath, Intake, PendingPieces, Since, Stored, aged};
 use cairn_gateway_protocol::error::{Code, S3Error, lost_race, unexpected_rejection};
 use cairn_gateway_protocol::lock::Asked;
 use cairn_gateway_sse::{self as sse, Opened};
@@ -21,8 +21,8 @@ use cairn_storage_api::meta::record::{
 };
 use cairn_storage_api::meta::{Command, Outcome, Rejection, TypedCommand, queries};
 use cairn_storage_base::request_context::note_failure;
-use cairn_storage_base::types::{BucketId, GroupId, UploadId, now_ms};
-use futures::future::BoxFuture;
+use cairn_storage_base::types::{BucketId, GroupId, MAX_CHUNK_LEN, UploadId, now_ms};
+use futures::future::{BoxFuture, try_join};
 use futures::{StreamExt, TryStreamExt};
 use http::HeaderMap;
 
@@ -135,7 +135,10 @@ pub async fn check_quota(access: &Access, length: u64, part: Option<(UploadId, u
     if length < 1 << 20 {
         return Ok(());
     }
-    let Some(usage) = access.read(|bucket| queries::Usage { bucket }).await?.1 else { return Ok(()) };
+    let Some(usage) = access.read(|bucket| queries::Usage { bucket }).await?.1 else {
+        access.found().record_no_quota();
+        return Ok(());
+    };
     let added = Amount { objects: part.is_none().into(), bytes: length };
     if allows(access, &usage, added).await || allows(access, &usage, added.minus(replaced(access, part).await?)).await {
         return Ok(());
@@ -175,15 +178,21 @@ pub async fn store(
     group: GroupId,
     mut intake: Intake,
     part: Option<(UploadId, u16)>,
-) -> Result<(Stored, PartDigests), S3Error> {
-    check_quota(access, intake.length, part).await?;
+) -> Result<(Stored, PartDigests, PendingPieces), S3Error> {
+    let quota_check = Box::pin(check_quota(access, intake.length, part));
+    // Saves a round trip, and a quota that was set just now costs at most one chunk.
+    if intake.limit.is_none() && intake.length <= MAX_CHUNK_LEN as u64 && access.found().recently_had_no_quota() {
+        let data = data_path(access);
+        return Ok(try_join(quota_check, data.store_to_quorum(group, intake)).await?.1);
+    }
+    quota_check.await?;
     let mut is_capped = false;
     if let Some(limit) = intake.limit {
         let room = Box::pin(quota_headroom(access, part)).await?.max(1 << 20);
         is_capped = room < limit;
         intake.limit = Some(limit.min(room));
     }
-    data_path(access).store_with_digests(group, intake).await.map_err(|error| match error.code {
+    data_path(access).store_to_quorum(group, intake).await.map_err(|error| match error.code {
         Code::EntityTooLarge if is_capped => rejected(Rejection::QuotaExceeded, access.key()),
         _ => error,
     })

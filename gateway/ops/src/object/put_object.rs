@@ -68,7 +68,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
             .map_err(|rejection| group::rejected_write(rejection, access.key(), &condition))?;
     }
 
-    let (stored, _) = group::store(&access, access.entry().group, intake, None).await?;
+    let (stored, _, pending) = group::store(&access, access.entry().group, intake, None).await?;
     let kept = sse::kept(sealing.as_ref(), attributes, stored.seal)?;
     let checksum = sse::kept_checksum(sealing.as_ref().map(Sealing::key).as_ref(), stored.checksum.as_ref())?;
     // Clients verify downloads against an ETag that should be the MD5, so only another kind can be replaced.
@@ -101,6 +101,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
     };
     match group::publish(&access, access.entry(), stored.body.clone(), stored.since, command).await? {
         Ok(Some(Written::New(record))) => {
+            pending.finish().await;
             let mut response = Response::new(Body::empty());
             insert_etag(&record.etag, response.headers_mut());
             version::insert_new(response.headers_mut(), (record.version, record.null));
@@ -113,6 +114,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
             Ok(response)
         }
         Ok(Some(Written::AlreadyReplicated(version))) => {
+            pending.finish().await;
             let mut response = Response::new(Body::empty());
             insert_etag(&etag, response.headers_mut());
             version::insert_replica(response.headers_mut(), version);

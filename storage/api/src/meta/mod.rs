@@ -11,6 +11,7 @@ mod label;
 pub mod lifecycle;
 pub mod lineage;
 pub mod notification;
+pub mod pending;
 pub mod queries;
 pub mod query;
 pub mod record;

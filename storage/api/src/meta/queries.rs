@@ -136,6 +136,7 @@ requests! { Query, Answer, Query, identity, Some;
     Collectable { hashes: Vec<Hash> } -> (Vec<bool>, u64) { Answer::Collectable { referenced, grace_ms } => (referenced, grace_ms) }
     References { after: Option<Hash>, limit: u32 } -> Vec<Hash> { Answer::References(hashes) => hashes }
     Referrers { hashes: Vec<Hash>, limit: u32 } -> BTreeSet<ManifestId> { Answer::Referrers(manifests) => manifests }
+    PendingWrites {} -> u64 { Answer::PendingWrites(count) => count }
     Repairs { limit: u32 } -> Vec<RepairEntry> { Answer::Repairs(entries) => entries }
     DueGarbage { now_ms: UnixMillis, grace_ms: u64, limit: u32 } -> (Vec<Hash>, u32) {
         Answer::DueGarbage { hashes, limit } => (hashes, limit)

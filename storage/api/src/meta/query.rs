@@ -272,6 +272,8 @@ pub enum Query {
     },
     /// Root group; needs cluster level 6.
     UnfinishedRestore,
+    /// The number of [pending writes](super::pending); needs cluster level 6.
+    PendingWrites,
 }
 
 /// The fields of `Query::Object`.
@@ -306,6 +308,7 @@ impl Query {
                 | Self::Object { .. }
                 | Self::Upload { .. }
                 | Self::Statistics
+                | Self::PendingWrites
                 | Self::Clock
                 | Self::Level
                 | Self::BucketSettings { .. }
@@ -453,6 +456,7 @@ pub enum Answer {
     SpaceUsage(Box<SpaceUsage>),
     Shareable(Option<Box<super::record::Shareable>>),
     UnfinishedRestore(Option<super::backup::UnfinishedRestore>),
+    PendingWrites(u64),
 }
 
 /// A version that marks its key as deleted.

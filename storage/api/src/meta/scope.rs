@@ -62,6 +62,7 @@ impl Command {
             | Self::AbortUpload { .. }
             | Self::CollectGarbage { .. }
             | Self::Garbage(_)
+            | Self::Pending(_)
             | Self::QueueRepair { .. }
             | Self::FinishRepair { .. }
             | Self::SetGrace { .. }

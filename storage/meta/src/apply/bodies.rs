@@ -9,6 +9,7 @@ use super::{Applied, Applier, decrease, increase, require};
 use crate::error::MetaError;
 use crate::manifest;
 use crate::overlay::Read;
+use crate::stored::pending::PendingWrite;
 use crate::stored::{ChunkPage, Flag, InlineBody, ManifestHeader, ManifestKind};
 
 /// The maximum number of disks in the `acknowledged` and `homes` bit masks of `NewBody::Chunks`.
@@ -67,9 +68,12 @@ impl Applier<'_> {
         }
     }
 
-    /// Queues the chunks of `body` for repair that an assigned disk has not acknowledged.
+    /// Queues the chunks of `body` for repair that an assigned disk has not acknowledged, or records a pending write.
     pub(super) fn queue_missing_pieces(&mut self, body: &NewBody) -> Result<(), MetaError> {
-        let NewBody::Chunks { chunks, disks, acknowledged, homes, .. } = body else { return Ok(()) };
+        let NewBody::Chunks { id, chunks, disks, acknowledged, homes, is_pending, .. } = body else { return Ok(()) };
+        if *is_pending && let ([chunk], [acknowledged]) = (&chunks[..], &acknowledged[..]) {
+            return self.add_pending_write(*id, &PendingWrite { hash: chunk.hash, known: named(disks, *acknowledged) });
+        }
         for ((chunk, acknowledged), homes) in chunks.iter().zip(acknowledged).zip(homes) {
             if acknowledged & homes != *homes {
                 self.queue_repair(&chunk.hash, &named(disks, *acknowledged), Evidence::Written)?;

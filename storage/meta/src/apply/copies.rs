@@ -71,7 +71,16 @@ impl Applier<'_> {
     /// Returns a body that passes `check_touch`. Each chunk must come from `shared_chunks` or `written_chunks`.
     fn checked_body(&self, id: ManifestId, chunks: Vec<ChunkEntry>) -> Applied<NewBody> {
         let (acknowledged, homes, round) = (vec![0; chunks.len()], vec![0; chunks.len()], self.rounds()?.current);
-        Ok(NewBody::Chunks { id, chunks, disks: Vec::new(), acknowledged, homes, oldest_touch_age_ms: 0, round })
+        Ok(NewBody::Chunks {
+            id,
+            chunks,
+            disks: Vec::new(),
+            acknowledged,
+            homes,
+            oldest_touch_age_ms: 0,
+            round,
+            is_pending: false,
+        })
     }
 }
 

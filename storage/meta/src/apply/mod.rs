@@ -18,6 +18,7 @@ mod level;
 mod lineage;
 mod objects;
 mod operations;
+mod pending;
 mod quota;
 mod repair;
 mod replication;
@@ -156,6 +157,7 @@ impl<'a> Applier<'a> {
             Command::Root(_) | Command::Iam { .. } => Err(Rejection::Invalid.into()),
             _ if root => Err(Rejection::Invalid.into()),
             Command::Garbage(command) => self.garbage(command),
+            Command::Pending(command) => self.resolve_pending(command),
             Command::History(command) => self.history(command),
             Command::Replication(command) => self.replication(command),
             Command::CreateBucket { bucket } => self.create_bucket(bucket),

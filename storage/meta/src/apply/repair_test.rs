@@ -81,6 +81,7 @@ fn after_a_report_of_damage_no_copy_is_known_until_the_chunk_is_written_again() 
             homes: vec![0b111],
             oldest_touch_age_ms: 0,
             round: 0,
+            is_pending: false,
         };
         rig.put("k", body, 5).unwrap();
         queue(rig).remove(0).known

@@ -44,5 +44,5 @@ impl Model {
 fn body_of(id: ManifestId, chunks: Chunks) -> NewBody {
     let chunks = chunks.into_iter().map(|(hash, len)| ChunkEntry::new(hash, len)).collect();
     let (disks, acknowledged, homes) = Default::default();
-    NewBody::Chunks { id, chunks, disks, acknowledged, homes, oldest_touch_age_ms: 0, round: 0 }
+    NewBody::Chunks { id, chunks, disks, acknowledged, homes, oldest_touch_age_ms: 0, round: 0, is_pending: false }
 }

@@ -11,6 +11,7 @@ mod fields;
 pub(crate) mod garbage;
 mod group;
 pub(crate) mod history;
+pub(crate) mod pending;
 pub(crate) mod replication;
 pub(crate) mod undelete;
 mod version;

@@ -9,6 +9,7 @@
 
 mod coded;
 mod mismatch;
+mod pending;
 mod rebuild_stripe;
 
 use std::collections::HashMap;
@@ -51,6 +52,10 @@ const MAX_SEEN: usize = 16 * PAGE as usize;
 type Verified = Mutex<HashMap<ChunkId, Option<UnixMillis>>>;
 
 pub async fn run(world: Arc<dyn World>, options: RepairOptions) {
+    tokio::join!(process_queues(world.clone(), options), pending::expire_writes(&*world));
+}
+
+async fn process_queues(world: Arc<dyn World>, options: RepairOptions) {
     let mut seen: HashMap<GroupId, FirstSeen> = HashMap::new();
     let verified = Verified::default();
     loop {

@@ -6,6 +6,7 @@ use cairn_storage_api::meta::command::{
     CopyChunks, NewBody, NewContent, PutAnnotated, SharedChunks, StorePart, WriteCondition,
 };
 use cairn_storage_api::meta::garbage::{GarbageCommand, GarbageQuery, GarbageState, Rounds};
+use cairn_storage_api::meta::pending::PendingCommand;
 use cairn_storage_api::meta::record::{ChunkEntry, PartDigests, Shareable};
 use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
 use cairn_storage_api::meta::{Answer, Command, Outcome, Query, Rejection};
@@ -16,7 +17,7 @@ use super::{BUCKET, DISK, ETAG, MANIFEST, MD5, OWNER, UPLOAD, attributes, checks
 
 const DIGESTS: PartDigests = PartDigests { md5: MD5, crc64: Some([6; 8]) };
 
-fn chunks(round: u64) -> NewBody {
+fn chunks(round: u64, is_pending: bool) -> NewBody {
     NewBody::Chunks {
         id: MANIFEST,
         chunks: vec![ChunkEntry::new([8; 32], 9)],
@@ -25,6 +26,7 @@ fn chunks(round: u64) -> NewBody {
         homes: vec![3],
         oldest_touch_age_ms: 300,
         round,
+        is_pending,
     }
 }
 
@@ -46,7 +48,7 @@ pub fn commands() -> Vec<Command> {
         Command::Garbage(GarbageCommand::Collect { before_ms: 5, limit: 1000 }),
         Command::Garbage(GarbageCommand::Hold { manifests: vec![MANIFEST] }),
         Command::Garbage(GarbageCommand::ExpectSweep),
-        Command::PutAnnotated(Box::new(put(chunks(7)))),
+        Command::PutAnnotated(Box::new(put(chunks(7, false)))),
         Command::CopyChunks(Box::new(CopyChunks { source: shared(), id: MANIFEST, put: put(NewBody::Empty) })),
         Command::StorePart(Box::new(StorePart {
             bucket: BUCKET,
@@ -57,11 +59,15 @@ pub fn commands() -> Vec<Command> {
             size: 27,
             digests: DIGESTS,
             checksum: Some(checksum()),
-            head: chunks(0),
+            head: chunks(0, false),
             shared: Some(shared()),
-            tail: chunks(1),
+            tail: chunks(1, false),
         })),
         Command::Backup(Box::new(BackupCommand::SetRestore(Some(UnfinishedRestore { backup: "n".to_owned() })))),
+        Command::PutAnnotated(Box::new(put(chunks(0, true)))),
+        Command::Pending(PendingCommand::Confirm { manifests: vec![MANIFEST] }),
+        Command::Pending(PendingCommand::Fail { manifest: MANIFEST }),
+        Command::Pending(PendingCommand::Expire),
     ]
 }
 
@@ -76,6 +82,7 @@ pub fn queries() -> Vec<Query> {
         Query::SpaceUsage,
         Query::Shareable { manifest: MANIFEST, range: 1..10 },
         Query::UnfinishedRestore,
+        Query::PendingWrites,
     ]
 }
 
@@ -97,5 +104,6 @@ pub fn answers() -> Vec<Answer> {
         Answer::SpaceUsage(Box::new(usage)),
         Answer::Shareable(Some(Box::new(shareable))),
         Answer::UnfinishedRestore(Some(UnfinishedRestore { backup: "n".to_owned() })),
+        Answer::PendingWrites(3),
     ]
 }

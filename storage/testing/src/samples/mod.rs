@@ -196,6 +196,7 @@ pub fn commands() -> Vec<Command> {
         homes: vec![u32::MAX],
         oldest_touch_age_ms: 300,
         round: 0,
+        is_pending: false,
     };
     let target = DeleteTarget {
         key: key.clone(),

@@ -7,8 +7,8 @@ use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::cluster::tolerance;
-use cairn_storage_api::meta::{Command, queries};
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupId};
+use cairn_storage_api::meta::{Command, pending, queries};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupId, Level};
 use tokio::time::Instant;
 
 use crate::api::copies::{self, Copies};
@@ -143,6 +143,12 @@ impl Search<'_> {
         let holds = |disk| seen.is_up(disk) && !self.removed.contains(&disk) && !with_gaps.contains(&disk);
         let is_covered = tolerance::covers_all_chunks(self.map, holds) && seen.why_unchecked().is_none();
         for group in self.map.metadata_groups() {
+            // Pending writes may lack pieces too. Two expiries move all of them to the repair queue.
+            if self.client.level() >= Level::V6 && self.client.read(group, queries::PendingWrites {}).await? > 0 {
+                for _ in 0..2 {
+                    while self.client.submit(group, pending::Expire {}).await?.is_ok_and(|progress| progress.more) {}
+                }
+            }
             let queue = self.client.read(group, queries::Repairs { limit: MAX_QUEUE }).await?;
             if is_covered && queue.len() < MAX_QUEUE as usize {
                 let mut chunks: BTreeSet<ChunkId> = seen.named_chunks(group);

@@ -1,6 +1,5 @@
-//! Distinguishes missing copies from copies in flight. A commit does not wait for a chunk's third copy, and queues the
-//! chunk for repair, so under steady writes the queues are never empty even though nothing is wrong. This module checks
-//! the disks themselves.
+//! Distinguishes missing copies from copies in flight. An upload waits only briefly for a chunk's third copy, and then
+//! queues the chunk for repair, so a queue may have entries although nothing is wrong. This module checks the disks.
 
 use std::collections::HashMap;
 use std::time::Duration;

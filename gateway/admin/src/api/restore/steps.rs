@@ -293,7 +293,16 @@ async fn body(target: &Target<'_>, data: Data) -> Result<(NewBody, Since), S3Err
         }
         Data::Chunks(chunks) => {
             let (disks, acknowledged, homes) = Default::default();
-            NewBody::Chunks { id, chunks, disks, acknowledged, homes, oldest_touch_age_ms: 0, round: 0 }
+            NewBody::Chunks {
+                id,
+                chunks,
+                disks,
+                acknowledged,
+                homes,
+                oldest_touch_age_ms: 0,
+                round: 0,
+                is_pending: false,
+            }
         }
     };
     let since = Box::pin(target.gateway.data().retouch(target.entry.group, &mut body)).await?;

@@ -36,6 +36,9 @@ pub enum NewBody {
         /// A [round](crate::meta::garbage) that had begun before any of these chunks was written or touched. The command
         /// is rejected if it is too old. A round above 0 needs cluster level 6.
         round: u64,
+        /// Whether the missing pieces are still in flight. A body of one chunk then becomes a
+        /// [pending write](crate::meta::pending) instead of being queued for repair. Needs cluster level 6.
+        is_pending: bool,
     },
 }
 
@@ -64,6 +67,7 @@ enum Encoded<'a> {
     Inline { id: ManifestId, bytes: Cow<'a, Bytes> },
     Chunks(EncodedChunks<'a>),
     ChunksOfRound(EncodedChunks<'a>, u64),
+    PendingChunks(EncodedChunks<'a>, u64),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -81,7 +85,7 @@ impl Serialize for NewBody {
         let encoded = match self {
             Self::Empty => Encoded::Empty,
             Self::Inline { id, bytes } => Encoded::Inline { id: *id, bytes: Cow::Borrowed(bytes) },
-            Self::Chunks { id, chunks, disks, acknowledged, homes, oldest_touch_age_ms, round } => {
+            Self::Chunks { id, chunks, disks, acknowledged, homes, oldest_touch_age_ms, round, is_pending } => {
                 let fields = EncodedChunks {
                     id: *id,
                     chunks: chunks.into(),
@@ -90,7 +94,11 @@ impl Serialize for NewBody {
                     homes: homes.into(),
                     oldest_touch_age_ms: *oldest_touch_age_ms,
                 };
-                if *round == 0 { Encoded::Chunks(fields) } else { Encoded::ChunksOfRound(fields, *round) }
+                match (*round, is_pending) {
+                    (0, false) => Encoded::Chunks(fields),
+                    (round, false) => Encoded::ChunksOfRound(fields, round),
+                    (round, true) => Encoded::PendingChunks(fields, round),
+                }
             }
         };
         encoded.serialize(serializer)
@@ -99,11 +107,12 @@ impl Serialize for NewBody {
 
 impl<'de> Deserialize<'de> for NewBody {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (fields, round) = match Encoded::deserialize(deserializer)? {
+        let (fields, round, is_pending) = match Encoded::deserialize(deserializer)? {
             Encoded::Empty => return Ok(Self::Empty),
             Encoded::Inline { id, bytes } => return Ok(Self::Inline { id, bytes: bytes.into_owned() }),
-            Encoded::Chunks(fields) => (fields, 0),
-            Encoded::ChunksOfRound(fields, round) => (fields, round),
+            Encoded::Chunks(fields) => (fields, 0, false),
+            Encoded::ChunksOfRound(fields, round) => (fields, round, false),
+            Encoded::PendingChunks(fields, round) => (fields, round, true),
         };
         Ok(Self::Chunks {
             id: fields.id,
@@ -113,6 +122,7 @@ impl<'de> Deserialize<'de> for NewBody {
             homes: fields.homes.into_owned(),
             oldest_touch_age_ms: fields.oldest_touch_age_ms,
             round,
+            is_pending,
         })
     }
 }

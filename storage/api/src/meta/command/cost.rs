@@ -80,6 +80,7 @@ impl Command {
             | Self::SetBookmark { .. }
             | Self::Listen { .. }
             | Self::SetLevel { .. }
+            | Self::Pending(_)
             | Self::Backup(_) => false,
         }
     }

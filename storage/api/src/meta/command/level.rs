@@ -17,7 +17,7 @@ impl Command {
             // `SetLevel` raises the level, so it cannot require the new one. Senders first check that every disk
             // requires that level.
             Self::SetLevel { .. } => Level::V1,
-            Self::Garbage(_) | Self::CopyChunks(_) | Self::StorePart(_) => Level::V6,
+            Self::Garbage(_) | Self::CopyChunks(_) | Self::StorePart(_) | Self::Pending(_) => Level::V6,
             Self::Backup(command) => command.level(),
             Self::History(command) => command.level(),
             Self::Replication(command) => command.level(),
@@ -88,7 +88,7 @@ impl NewBody {
     /// The lowest cluster level at which the body may be sent or stored.
     fn level(&self) -> Level {
         match self {
-            Self::Chunks { round: 1.., .. } => Level::V6,
+            Self::Chunks { round: 1.., .. } | Self::Chunks { is_pending: true, .. } => Level::V6,
             Self::Chunks { chunks, .. } if chunks.iter().any(|chunk| chunk.compressed_len.is_some()) => Level::V4,
             _ => Level::V1,
         }

@@ -429,6 +429,7 @@ pub enum Command {
     Garbage(GarbageCommand),
     CopyChunks(Box<CopyChunks>),
     StorePart(Box<StorePart>),
+    Pending(super::pending::PendingCommand),
 }
 
 /// Which object a rename may overwrite at the destination key.
@@ -503,6 +504,7 @@ impl Command {
             | Self::AbortUpload { .. }
             | Self::CollectGarbage { .. }
             | Self::Garbage(_)
+            | Self::Pending(_)
             | Self::QueueRepair { .. }
             | Self::FinishRepair { .. }
             | Self::SetGrace { .. }
