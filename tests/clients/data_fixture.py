@@ -45,7 +45,7 @@ def body(name, length=70_000):
 class Store:
     """A server in `directory`: with one disk up to level 2, then with three, erasure-coded."""
 
-    def __init__(self, directory, level=LEVELS[-1], restored_from=None):
+    def __init__(self, directory, level=LEVELS[-1], restored_from=None, restore_flags=()):
         self.directory = directory
         self.disks = ["disk", "disk-2", "disk-3"] if level >= 3 else ["disk"]
         for name, text in [("kms-keys", KMS_KEYS), ("backup-key", BACKUP_KEY)]:
@@ -68,7 +68,7 @@ class Store:
         if level >= 3:
             self.environment |= {"CAIRN_CHUNK_SIZE": "192KiB", "CAIRN_REDUNDANCY": "2+1"}
         if restored_from:
-            command = [BINARY, "restore", restored_from, *(directory / disk for disk in self.disks)]
+            command = [BINARY, "restore", restored_from, *(directory / disk for disk in self.disks), *restore_flags]
             subprocess.run(command, env=os.environ | self.environment, check=True)
         self.start()
 
@@ -272,6 +272,14 @@ def fill_storage_rules(store):
     s3.put_object(Bucket="packed", Key="mixed", Body=body("mixed", 131_072) + text("mixed"))
 
 
+def begin_restore(directory):
+    """From level 6: a second cluster, which awaits the chunks of the backup. Returns its disks."""
+    (directory / "restoring").mkdir()
+    store = Store(directory / "restoring", restored_from=directory / "backup", restore_flags=["--metadata-only"])
+    assert store.process.stop() == 0
+    return [f"restoring/{disk}" for disk in store.disks]
+
+
 def write(archive):
     with tempfile.TemporaryDirectory() as name:
         directory = pathlib.Path(name)
@@ -289,13 +297,14 @@ def write(archive):
             store.cairn("backup", directory / "backup")
         finally:
             assert store.process.stop() == 0
+        restoring = begin_restore(directory)
 
         def without_logs_and_ballast(entry):
             name = os.path.basename(entry.name)
             return None if name.startswith(("LOG", "OPTIONS-", "ballast")) else entry
 
         with tarfile.open(archive, "x:gz") as tar:
-            for member in (*store.disks, "backup", "ids.json"):
+            for member in (*store.disks, *restoring, "backup", "ids.json"):
                 tar.add(directory / member, member, filter=without_logs_and_ballast)
 
 

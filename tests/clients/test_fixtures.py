@@ -231,6 +231,18 @@ def test_the_unfinished_work_of_level_4_continues(unpacked):
     assert refusal(s3.list_objects_v2, Bucket="unfinished") == "NoSuchBucket"
 
 
+def test_the_unfinished_restore_of_level_6_continues(tmp_path):
+    with tarfile.open(FIXTURES / "level-6.tar.gz") as tar:
+        tar.extractall(tmp_path, [member for member in tar if not member.name.startswith("disk")])
+    store = Store(tmp_path / "restoring", 6)
+    try:
+        assert "cairn restore REPOSITORY --chunks" in store.cairn("fsck", ok=False)
+        store.cairn("restore", tmp_path / "backup", "--chunks")
+        check(store, json.loads((tmp_path / "ids.json").read_text()), 6)
+    finally:
+        store.process.kill()
+
+
 @pytest.mark.parametrize("level", [4, *(pytest.param(level, marks=pytest.mark.full) for level in LEVELS[4:])])
 def test_the_backup_in_a_fixture_restores(tmp_path, level):
     with tarfile.open(FIXTURES / f"level-{level}.tar.gz") as tar:
