@@ -11,7 +11,7 @@ from own_client import Proxy
 from test_restore import sites  # noqa: F401
 from tools import run
 
-UNAVAILABLE = (503, b"<Error><Code>ServiceUnavailable</Code><Message>The disk is down</Message></Error>")
+UNAVAILABLE = (503, json.dumps({"code": "ServiceUnavailable", "message": "The disk is down"}).encode())
 
 
 @pytest.fixture

@@ -235,6 +235,7 @@ def test_a_viewer_that_does_not_read_delays_nobody_and_is_told_what_it_lost(acco
     assert shown + lost == count and lost > 0
 
 
+@pytest.mark.full
 def test_mc_reads_the_same_trace(account, tmp_path):
     mc = Mc(account.service, account.root, tmp_path)
     for options in [[], ["--verbose", "--errors", "--response-duration", "1.5us"]]:
