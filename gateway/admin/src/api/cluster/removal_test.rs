@@ -25,6 +25,7 @@ impl MetaService for StartingNode {
 
     fn query(&self, _: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
         let response = match query {
+            Query::PendingWrites => Answer::PendingWrites(0),
             Query::Repairs { .. } => Answer::Repairs(Vec::new()),
             Query::References { after: None, .. } => Answer::References(vec![[7; 32]]),
             Query::References { .. } => Answer::References(Vec::new()),
