@@ -177,13 +177,25 @@ pub async fn lead(view: Arc<View>) {
                 continue;
             }
             let change = tasks::MEMBERSHIP_CHANGE.spawn((view.clone(), group.clone()), |(view, group)| async move {
-                if let Err(error) = reconcile_membership(&view, &group).await {
-                    tracing::debug!(group = %group.id, %error, "failed to reconcile group membership; will retry");
+                let id = group.id;
+                if let Err(error) = advance_membership(&view, group).await {
+                    tracing::debug!(group = %id, %error, "failed to reconcile group membership; will retry");
                 }
             });
             changes.insert(group.id, AbortOnDropHandle::new(change));
         }
         let _ = tokio::time::timeout(timer::until_next(RECONCILE_INTERVAL), epoch.changed()).await;
+    }
+}
+
+/// Takes steps for as long as they change the group's entry, so that promoted learners begin to vote at once.
+async fn advance_membership(view: &View, mut entry: GroupEntry) -> Result<(), SettleError> {
+    loop {
+        reconcile_membership(view, &entry).await?;
+        match view.inner.map().group(entry.id) {
+            Some(changed) if *changed != entry => entry = changed.clone(),
+            _ => return Ok(()),
+        }
     }
 }
 

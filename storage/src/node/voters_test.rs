@@ -17,8 +17,12 @@ pub(super) async fn wait_until_voters_settle(nodes: &[&Node]) {
     let disks: Vec<_> = nodes.iter().flat_map(|node| node.view.inner.local_disks()).map(|disk| disk.id()).collect();
     let is_settled = |node: &&Node| {
         let (map, inner) = (node.map(), &*node.view.inner);
+        let is_committed = |voters: &cairn_storage_api::cluster::report::CommittedVoters| {
+            map.group(voters.group).unwrap().replicas.iter().all(|(replica, _)| voters.replicas.contains(replica))
+        };
         disks.iter().all(|disk| map.disk(*disk).is_some() && Disks::is_up(inner, *disk))
             && map.groups.iter().all(|group| group.joining.is_empty() && group.leaving.is_empty())
+            && inner.replicas.committed_voters().iter().all(is_committed)
             && cairn_storage_api::cluster::controller::plan(&map, inner).is_none()
     };
     eventually("the voters settle", async || nodes.iter().all(is_settled)).await;

@@ -38,6 +38,8 @@ pub struct NodeReport {
     /// The voters that lag in the Raft groups which this node leads.
     pub lagging: Vec<LaggingVoter>,
     pub stalled: Vec<StalledLeader>,
+    /// The voters of the Raft groups which this node leads. Older releases omit them.
+    pub voters: Vec<CommittedVoters>,
     /// The nodes that respond to this one, but cannot reach it.
     pub unreached_by: Vec<NodeId>,
     /// The node's `--bootstrap-expect`, or 0.
@@ -56,6 +58,16 @@ impl NodeReport {
             None => older_peers::is_replica_lost(&ended.why),
         }
     }
+}
+
+/// The voters that a group has committed, according to its leader. The cluster map lists a new voter before that.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommittedVoters {
+    pub group: GroupId,
+    /// The leader's term.
+    pub term: u64,
+    /// Under a joint membership, the replicas that vote in both of its halves.
+    pub replicas: Vec<ReplicaId>,
 }
 
 /// A leader that has had commands waiting for many seconds, and has applied none.

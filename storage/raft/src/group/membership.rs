@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_storage_api::cluster::report::CommittedVoters;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use openraft::ChangeMembers;
 use openraft::errors::RaftError;
@@ -78,6 +79,19 @@ impl Replicas {
         leader_of(&self.inner.replicas(group)).is_some_and(|leader| {
             leader.metrics(|now| now.committed_membership_config.log_id() == now.membership_config.log_id())
         })
+    }
+
+    /// Returns the committed voters of each group that a replica here leads.
+    pub fn committed_voters(&self) -> Vec<CommittedVoters> {
+        let mut led = Vec::new();
+        for replica in self.inner.all() {
+            let Some(term) = replica.leads() else { continue };
+            let membership = replica.metrics(|now| now.committed_membership_config.clone());
+            let votes_in_all = |id: &ReplicaId| membership.get_joint_config().iter().all(|half| half.contains(id));
+            let replicas = membership.voter_ids().filter(votes_in_all).collect();
+            led.push(CommittedVoters { group: replica.group, term, replicas });
+        }
+        led
     }
 
     async fn change_as_leader(&self, group: GroupId, change: Change) -> Result<(), ChangeError> {

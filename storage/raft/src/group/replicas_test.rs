@@ -300,9 +300,14 @@ async fn a_membership_is_not_committed_until_its_voters_have_it() {
     let change = tokio::spawn(async move { replicas.change_membership(GROUP, members(&[1, 2])).await });
     process.until("the proposal", |process| process.status(1).voters.len() == 2).await;
     assert!(process.replicas.leads_joint_membership(GROUP) && !process.replicas.leads_committed_membership(GROUP));
+    let committed = |process: &Process| process.replicas.committed_voters()[0].replicas.len();
+    assert_eq!(committed(&process), 1);
     change.abort();
     process.start(2, Origin::New).await;
     process.until("the commit", |process| process.replicas.leads_committed_membership(GROUP)).await;
+    assert_eq!(committed(&process), 1, "the joint membership still needs the first voter");
+    process.replicas.change_membership(GROUP, members(&[1, 2])).await.unwrap();
+    process.until("both voters", |process| committed(process) == 2).await;
     process.replicas.shutdown().await;
 }
 

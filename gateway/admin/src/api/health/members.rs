@@ -110,7 +110,7 @@ pub(super) fn disks(seen: &Observation, facts: &Facts<'_>, spaces: &Spaces) -> V
     seen.members().map(disk).collect()
 }
 
-pub(super) fn groups(seen: &Observation) -> Vec<Group> {
+pub(super) fn groups(seen: &Observation, facts: &Facts<'_>) -> Vec<Group> {
     let replica = |(replica, disk): (ReplicaId, DiskId)| Replica { replica: replica.0, disk: disk.to_string() };
     let group = |entry: &GroupEntry| {
         let leader = seen.overview.leaders.iter().find(|(group, ..)| *group == entry.id);
@@ -128,7 +128,7 @@ pub(super) fn groups(seen: &Observation) -> Vec<Group> {
             leader: leader.map(|(_, id, disk)| replica((*id, *disk))),
             voters: entry.replicas.iter().copied().map(replica).collect(),
             ended: ended.collect(),
-            changing: !entry.joining.is_empty() || !entry.leaving.is_empty(),
+            changing: facts.is_changing(entry),
             queued_repairs: statistics.map(|statistics| statistics.queued_repairs),
             buckets: statistics.map(|statistics| statistics.buckets),
             objects: statistics.map(|statistics| statistics.objects),

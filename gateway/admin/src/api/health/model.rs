@@ -132,7 +132,7 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         redundancy_in_effect: layout.form_for(u32::MAX).to_string(),
         nodes: members::nodes(seen),
         disks: members::disks(seen, &facts, &spaces),
-        groups: members::groups(seen),
+        groups: members::groups(seen, &facts),
         refused: members::refused(seen),
         space: space(seen),
         space_holders: seen.space.map(|space| analysis.holders(&space)).unwrap_or_default(),

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use cairn_gateway_admin_types::status::{Condition, Conversion};
 use cairn_gateway_admin_types::usage::{SizeBound, SpaceKind};
-use cairn_storage_api::cluster::report::{DiskReport, LaggingVoter};
+use cairn_storage_api::cluster::report::{CommittedVoters, DiskReport, LaggingVoter};
 use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
 use cairn_storage_api::status::{DiskNews, NodeNews};
@@ -101,6 +101,19 @@ fn the_tolerance_is_that_of_the_weakest_chunk_disk_or_voter() {
         assert_eq!((status.health, status.tolerance.disks), (Health::Degraded, 1), "{:?}", kinds(&status));
     }
     assert_eq!(after(|seen| stop(seen, &[4, 5])).condition, Condition::NoTolerance);
+}
+
+#[test]
+fn a_voter_counts_only_once_its_group_has_committed_it() {
+    let with_leaders = |leaders: &[(u64, u64)]| {
+        let voters =
+            |&(term, count)| CommittedVoters { group: ROOT_GROUP, term, replicas: (0..count).map(ReplicaId).collect() };
+        let status = after(|seen| seen.reports[0].voters = leaders.iter().map(voters).collect());
+        (status.groups[0].changing, kinds(&status).contains(&"voters-moving"), status.tolerance.disks)
+    };
+    assert_eq!(with_leaders(&[(2, 1)]), (true, true, 0));
+    assert_eq!(with_leaders(&[(2, 5)]), (false, false, 2));
+    assert_eq!(with_leaders(&[(1, 1), (2, 5), (1, 1)]), (false, false, 2), "a deposed leader is ignored");
 }
 
 #[test]

@@ -57,7 +57,7 @@ pub(super) fn evaluate(findings: &mut Findings, seen: &Observation, facts: &Fact
             }
         }
     }
-    if map.groups.iter().any(|group| !group.joining.is_empty() || !group.leaving.is_empty()) {
+    if map.groups.iter().any(|group| facts.is_changing(group)) {
         let action = "If this lasts, check that their disks are up and have free space.";
         findings.add(Health::Degraded, "voters-moving", "Metadata voters are being added or moved.", action);
     }

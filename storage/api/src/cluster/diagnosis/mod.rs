@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use cairn_storage_base::supervisor::TaskProblem;
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupId, NodeId, ROOT_GROUP, ReplicaId};
+use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, GroupId, NodeId, ROOT_GROUP, ReplicaId};
 use serde::Serialize;
 
 use super::controller::{self, Observed, Standing};
 use super::space::Spaces;
 use super::tolerance::{self, Evidence, Reached};
-use crate::cluster::report::{AddressConflict, DiskReport, LaggingVoter, NodeReport};
+use crate::cluster::report::{AddressConflict, CommittedVoters, DiskReport, LaggingVoter, NodeReport};
 use crate::status::{DiskNews, EndedNews, NodeNews, Overview};
 
 /// Something that makes reads or writes fail, or puts them at risk.
@@ -107,14 +107,35 @@ impl<'a> Facts<'a> {
         controller::plan_with_space(self.map(), self, &Spaces::new(self.overview, self.reports)).is_some()
     }
 
+    /// Whether the group's voters are being added or removed, in the cluster map or in the group itself.
+    pub fn is_changing(&self, group: &GroupEntry) -> bool {
+        !group.joining.is_empty() || !group.leaving.is_empty() || !self.future_voters(group).is_empty()
+    }
+
+    /// Returns the group's voters in the cluster map that its newest leader has not committed yet.
+    fn future_voters(&self, group: &GroupEntry) -> Vec<ReplicaId> {
+        let mut newest: Option<&CommittedVoters> = None;
+        for report in self.reports {
+            for voters in report.voters.iter().filter(|voters| voters.group == group.id) {
+                if newest.is_none_or(|newest| newest.term < voters.term) && self.is_node_up(report.node) {
+                    newest = Some(voters);
+                }
+            }
+        }
+        let is_future = |id: &ReplicaId| newest.is_some_and(|voters| !voters.replicas.contains(id));
+        group.replicas.iter().map(|(id, _)| *id).filter(is_future).collect()
+    }
+
     /// The failures that the cluster survives now, if all chunks are complete.
     pub fn tolerance(&self) -> Reached {
         self.tolerance_given(&Evidence::default())
     }
 
-    /// The failures that the cluster survives now. Voters that have stopped or lag do not count.
+    /// The failures that the cluster survives now. Voters count only if they are committed, run and keep up.
     pub fn tolerance_given(&self, evidence: &Evidence) -> Reached {
-        let runs = |group, replica| self.keeps_up(group, replica);
+        let votes =
+            |group, replica| self.map().group(group).is_some_and(|entry| !self.future_voters(entry).contains(&replica));
+        let runs = |group, replica| self.keeps_up(group, replica) && votes(group, replica);
         let spaces = Spaces::new(self.overview, self.reports);
         tolerance::reached_with_voters(self.map(), |disk| self.is_up(disk), runs, evidence, &spaces)
     }
