@@ -19,7 +19,7 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 const PATH_LEN: usize = 64;
 
 /// The counters of rare paths, which `--coverage` requires.
-const RARE_PATHS: [&str; 28] = [
+const RARE_PATHS: [&str; 30] = [
     "cairn_raft_snapshots_installed_total",
     "cairn_raft_lease_waits_total",
     "cairn_read_cache_hits_total",
@@ -27,6 +27,8 @@ const RARE_PATHS: [&str; 28] = [
     "cairn_degraded_reads_total",
     "cairn_disk_failures_total",
     "cairn_chunk_full_total",
+    "cairn_pending_writes_total",
+    "cairn_pending_writes_expired_total",
     "cairn_chunks_repaired_total",
     "cairn_chunks_moved_total",
     "cairn_chunks_converted_total",

@@ -1,6 +1,6 @@
-//! Decides how long an upload waits for its last copies or shards before it commits. Pure.
+//! Decides how long an upload waits for its last copies or shards. Pure.
 //!
-//! A piece that is still in flight at the commit queues a repair, which costs the disks further seeks and fsyncs. The
+//! A piece that is still in flight after the wait queues a repair, which costs the disks further seeks and fsyncs. The
 //! queues of busy hard disks differ by far more than those of SSDs, so the wait follows the time that quorums take.
 
 use std::collections::HashMap;

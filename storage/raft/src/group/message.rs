@@ -285,3 +285,24 @@ impl Reply {
         decode(bytes)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_messages_of_level_6_keep_their_encoding() {
+        let vote = VoteV1::from(&Vote::new_committed(3, ReplicaId(4)));
+        let append = AppendV1 { vote, previous: None, commit: None, entries: vec![ByteBuf::from([9])] };
+        let bodies: [(Body, &[u8]); 3] = [
+            (Body::SnapshotFrameAt { transfer: 1, offset: 300, frame: vec![9].into() }, &[11, 1, 0xac, 2, 1, 9]),
+            (Body::SnapshotProgress { transfer: 1 }, &[12, 1]),
+            (Body::PipelinedAppend(append), &[13, 3, 4, 1, 0, 0, 1, 1, 9]),
+        ];
+        for (body, bytes) in bodies {
+            assert_eq!(encode(&body).unwrap()[1..], *bytes, "{body:?}");
+        }
+        let Ok(Reply::SnapshotProgress(progress)) = Reply::decode(&[2, 15, 5, 1, 7]) else { panic!("another reply") };
+        assert_eq!([4, 5, 6, 7].map(|offset| progress.contains(offset)), [true, false, false, true]);
+    }
+}

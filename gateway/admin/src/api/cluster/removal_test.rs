@@ -1,11 +1,12 @@
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use cairn_storage_api::client::{
     CommandResult, DiskError, DiskService, Disks, MetaService, RepairService, ServiceError,
 };
-use cairn_storage_api::meta::{Answer, Envelope, Query};
+use cairn_storage_api::meta::{Answer, Envelope, Outcome, Query};
 use cairn_storage_api::status::{Listed, Overview, ScrubStatus, Stat, WalkStatus};
 use cairn_storage_base::types::Epoch;
 use cairn_storage_testing::fixtures::{cluster, disk};
@@ -16,16 +17,22 @@ use super::*;
 /// Four nodes, of which the first three have a chunk, as seen by the fourth. It reports them as down until `heard_at`.
 struct StartingNode {
     heard_at: Instant,
+    /// The expiries after which a pending write reaches the repair queue.
+    expiries_left: AtomicU64,
 }
 
 impl MetaService for StartingNode {
-    fn command(&self, _: GroupId, _: Envelope) -> BoxFuture<'_, CommandResult> {
-        ready(Err(ServiceError::Unavailable)).boxed()
+    fn command(&self, _: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
+        assert_eq!(envelope.command, Command::Pending(pending::PendingCommand::Expire));
+        self.expiries_left.fetch_sub(1, Relaxed);
+        ready(Ok(Ok(Outcome::Progress { taken: 0, more: false }))).boxed()
     }
 
     fn query(&self, _: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
+        let pending_writes = self.expiries_left.load(Relaxed).min(1);
         let response = match query {
-            Query::PendingWrites => Answer::PendingWrites(0),
+            Query::PendingWrites => Answer::PendingWrites(pending_writes),
+            Query::Repairs { .. } if pending_writes > 0 => panic!("the repair queue was read too early"),
             Query::Repairs { .. } => Answer::Repairs(Vec::new()),
             Query::References { after: None, .. } => Answer::References(vec![[7; 32]]),
             Query::References { .. } => Answer::References(Vec::new()),
@@ -111,10 +118,10 @@ impl RepairService for Disk {
     }
 }
 
-/// Checks the removal of the first disk, through a node that hears from the others after `delay`. Returns the warning
-/// or the refusal.
+/// Checks the removal of the first disk, through a node that hears from the others after `delay`. The group has a
+/// pending write. Returns the warning or the refusal.
 async fn check_removal(delay: Duration) -> Result<Option<String>, String> {
-    let node = Arc::new(StartingNode { heard_at: Instant::now() + delay });
+    let node = Arc::new(StartingNode { heard_at: Instant::now() + delay, expiries_left: 2.into() });
     let client = Client::new(node.clone(), node);
     let map = client.map();
     let mut new = ClusterMap::clone(&map);
