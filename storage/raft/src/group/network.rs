@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cairn_storage_base::types::{DiskId, GroupId, Level, ReplicaId};
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt};
 use openraft::errors::{ErrorSource, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BoxedErrorSource;
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
@@ -194,6 +194,10 @@ impl Link for Connection {
         })
     }
 
+    fn is_local(&self) -> bool {
+        matches!(self.route(), Ok(Route::Local(_)))
+    }
+
     fn round_trip(&self) -> Option<Duration> {
         self.round_trips.to_follower(self.target, Instant::now())
     }
@@ -242,26 +246,6 @@ impl RaftNetworkV2<Consensus> for Connection {
     where
         S: Stream<Item = AppendEntriesRequest<Consensus>> + OptionalSend + Unpin + 'static,
     {
-        if self.pipelined
-            && let Ok(Route::Local(replica)) = self.route()
-        {
-            // If the disk has no space for an append, the stream ends with an error and the leader backs off.
-            let refused = Arc::new(Mutex::new(None));
-            // Hold the replica weakly: openraft keeps the stream after the replica stops, when its disk must close.
-            let (target, noted) = (Arc::downgrade(&replica), refused.clone());
-            let input = input.take_while(move |request| {
-                let checked = target.upgrade().map_or(Ok(()), |target| target.check_space_for_append(request));
-                let goes_on = checked.is_ok();
-                *noted.lock() = checked.err();
-                std::future::ready(goes_on)
-            });
-            let refusal = stream::once(async move { refused.lock().take().map(|why| Err(unreachable(why).into())) });
-            // The next append need not wait for the fsync of the one before.
-            let output =
-                replica.raft.stream_append(input).map(|result| result.map_err(|fatal| unreachable(fatal).into()));
-            let output = output.chain(refusal.filter_map(std::future::ready));
-            return Box::pin(async move { Ok(output.boxed()) });
-        }
         if !self.pipelined {
             return stream_append_sequential(self, input, option);
         }

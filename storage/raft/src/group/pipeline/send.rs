@@ -1,5 +1,6 @@
 //! The leader's side of a pipeline: a sliding window of appends to one follower, whose results go to openraft in order.
-//! A nearby follower gets one append at a time.
+//! A follower in this process has the largest window, so that no append waits for the previous one's fsync. One on a
+//! nearby node gets one append at a time, because larger batches save more CPU time there.
 //!
 //! Two results must not reach openraft:
 //!
@@ -41,6 +42,9 @@ type Progress = Result<StreamAppendResult<Consensus>, RPCError<Consensus>>;
 /// A leader's link to one follower.
 pub(crate) trait Link: Sync {
     fn append(&self, request: Request, is_pipelined: bool, timeout: Duration) -> BoxFuture<'_, Response>;
+
+    /// Whether the follower runs in this process.
+    fn is_local(&self) -> bool;
 
     /// Returns the network's round-trip time, if it is known and the follower accepts pipelined appends.
     fn round_trip(&self) -> Option<Duration>;
@@ -174,6 +178,7 @@ impl Pipeline<'_> {
             self.window = match self.link.round_trip().filter(|time| *time >= MIN_PIPELINED) {
                 Some(round_trip) if took > round_trip + MAX_QUEUEING => self.window / 2,
                 Some(_) => self.window.max(2 * backlog).clamp(MIN_WINDOW, MAX_WINDOW),
+                None if self.link.is_local() => MAX_WINDOW,
                 None => 0,
             };
         } else {

@@ -32,6 +32,7 @@ fn requests(counts: &[u64], entry_bytes: usize) -> Vec<Request> {
 }
 
 struct Follower {
+    is_local: bool,
     round_trip: Option<Duration>,
     /// Returns the delay in round trips and the response, given the number of the append, from 1.
     script: fn(usize) -> (u32, Response),
@@ -47,6 +48,10 @@ impl Link for Follower {
         self.sent.lock().push(Instant::now());
         let (round_trips, response) = (self.script)(self.sent.lock().len());
         tokio::time::sleep(round_trips * ROUND_TRIP).map(|()| response).boxed()
+    }
+
+    fn is_local(&self) -> bool {
+        self.is_local
     }
 
     fn round_trip(&self) -> Option<Duration> {
@@ -65,7 +70,8 @@ fn success(round_trips: u32) -> (u32, Response) {
 impl Follower {
     fn new(script: fn(usize) -> (u32, Response)) -> Self {
         let (size, budget) = (Mutex::new(AppendSize::new()), Budget(Arc::new(Semaphore::new(512))));
-        Self { round_trip: Some(ROUND_TRIP), script, size, budget, sent: Mutex::default(), last_index: u64::MAX }
+        let (is_local, round_trip) = (false, Some(ROUND_TRIP));
+        Self { is_local, round_trip, script, size, budget, sent: Mutex::default(), last_index: u64::MAX }
     }
 
     /// Returns each result's acknowledged index, or `None` for a failure, with the round trips until then.
@@ -99,6 +105,12 @@ async fn a_nearby_or_slow_follower_gets_one_append_at_a_time() {
     }
     let slows_down = Follower::new(|number| success(if number < 8 { 1 } else { 20 }));
     assert_eq!(slows_down.bursts(18, 1 << 20).await, [1, 2, 4, 8, 1, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_follower_gets_appends_while_it_syncs_earlier_ones() {
+    let follower = Follower { is_local: true, round_trip: Some(Duration::ZERO), ..Follower::new(|_| success(1)) };
+    assert_eq!(follower.bursts(5, 10).await, [1, 4]);
 }
 
 #[tokio::test(start_paused = true)]
