@@ -46,14 +46,15 @@ impl Model {
     }
 
     /// Hides the id of a manifest once history is used: whether an append keeps the id then depends on how far garbage
-    /// collection has come. The tests still compare the manifest's chunks.
+    /// collection has come. The tests still compare the manifest's chunks. Also hides the lineage, which a version gets
+    /// if its key was written in the same millisecond. `apply/replication/sites` models that.
     pub fn comparable(&self, record: &VersionRecord) -> VersionRecord {
-        match record.body {
-            Body::Manifest(_) if self.history.is_used => {
-                VersionRecord { body: Body::Manifest(ManifestId([0; 16])), ..record.clone() }
-            }
-            _ => record.clone(),
+        let mut record = record.clone();
+        record.attributes.labels.retain(|(label, _)| *label != Label::Lineage);
+        if matches!(record.body, Body::Manifest(_)) && self.history.is_used {
+            record.body = Body::Manifest(ManifestId([0; 16]));
         }
+        record
     }
 
     pub fn window_ms(&self, bucket: BucketId) -> u64 {
