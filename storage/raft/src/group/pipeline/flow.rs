@@ -15,8 +15,8 @@ const MIN_BUDGET_BYTES: usize = 4 << 20;
 /// Appends are charged in units of this many bytes, which limits them to half of a node's 1,024 slots for Raft messages.
 const BUDGET_UNIT: usize = 64 << 10;
 
-/// Limits the pipelined appends of all groups of a process, in one direction. Other appends need no budget, so a stalled
-/// follower stops no replication but its own.
+/// Limits the pipelined appends between a process and all others, in one direction. Other appends need no budget, so a
+/// stalled follower stops no replication but its own.
 #[derive(Clone)]
 pub(crate) struct Budget(pub(super) Arc<Semaphore>);
 

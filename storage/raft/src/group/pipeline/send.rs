@@ -60,8 +60,8 @@ struct Sent {
     bytes: usize,
     /// The bytes in flight when it was sent, including its own. Its response time covers all of them.
     backlog: usize,
-    /// Present if the append is pipelined.
-    memory: Option<OwnedSemaphorePermit>,
+    is_pipelined: bool,
+    _memory: Option<OwnedSemaphorePermit>,
 }
 
 struct Pipeline<'a> {
@@ -141,8 +141,10 @@ impl Pipeline<'_> {
         let Some(mut request) = self.unsent.take() else { return };
         let (count, bytes, timeout) = self.size.lock().next(request.entries.iter().map(payload_len));
         let is_pipelined = !self.sent.is_empty();
-        let memory = is_pipelined.then(|| self.budget.try_take(bytes)).flatten();
-        if is_pipelined && memory.is_none() {
+        // A local append has no timeout, so a hung disk would hold its budget indefinitely. The window alone bounds it.
+        let needs_budget = is_pipelined && !self.link.is_local();
+        let memory = needs_budget.then(|| self.budget.try_take(bytes)).flatten();
+        if needs_budget && memory.is_none() {
             self.unsent = Some(request);
             return;
         }
@@ -158,14 +160,15 @@ impl Pipeline<'_> {
         }
         // An empty append waits for an fsync only if another append can arrive before it.
         let timeout = if count == 0 && self.window == 0 && !is_pipelined { self.heartbeat_timeout } else { timeout };
-        self.sent.push_back(Sent { previous, last, bytes, backlog: self.backlog() + bytes, memory });
+        let backlog = self.backlog() + bytes;
+        self.sent.push_back(Sent { previous, last, bytes, backlog, is_pipelined, _memory: memory });
         let (started, response) = (Instant::now(), self.link.append(request, is_pipelined, timeout));
         self.responses.push_back(response.map(move |response| (response, started.elapsed())).boxed());
     }
 
     /// Processes the response to the oldest append. Returns its result, if openraft may see it.
     fn complete(&mut self, response: Response, took: Duration) -> Option<Progress> {
-        let Sent { previous, last, backlog, memory, .. } = self.sent.pop_front()?;
+        let Sent { previous, last, backlog, is_pipelined, .. } = self.sent.pop_front()?;
         // A conflict may have waited for an earlier append, so its time says nothing about the link.
         if !matches!(response, Ok(AppendEntriesResponse::Conflict)) {
             self.size.lock().record(backlog, took, response.is_ok());
@@ -187,7 +190,7 @@ impl Pipeline<'_> {
         }
         match response {
             Ok(AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_)) if is_next_empty => None,
-            Ok(AppendEntriesResponse::Conflict) if memory.is_some() => None,
+            Ok(AppendEntriesResponse::Conflict) if is_pipelined => None,
             Ok(AppendEntriesResponse::Conflict) if previous.is_none() => {
                 Some(Err(Unreachable::from_string("the follower reported a conflict before the first entry").into()))
             }

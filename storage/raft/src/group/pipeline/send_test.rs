@@ -114,6 +114,17 @@ async fn a_local_follower_gets_appends_while_it_syncs_earlier_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_hung_local_follower_holds_no_budget() {
+    let follower = Follower { is_local: true, ..Follower::new(|number| success(if number == 1 { 1 } else { 1000 })) };
+    let free = follower.budget.0.available_permits();
+    let during_hang = async {
+        tokio::time::sleep(10 * ROUND_TRIP).await;
+        (follower.sent.lock().len(), follower.budget.0.available_permits())
+    };
+    assert_eq!(tokio::join!(follower.receive(requests(&[1; 5], 10)), during_hang).1, (5, free));
+}
+
+#[tokio::test(start_paused = true)]
 async fn replication_continues_without_budget() {
     let follower = Follower { budget: Budget(Arc::new(Semaphore::new(0))), ..Follower::new(|_| success(1)) };
     assert_eq!(follower.bursts(4, 10).await, [1; 4]);
