@@ -38,6 +38,7 @@ pub(crate) struct Fake {
     down: Mutex<HashSet<DiskId>>,
     local: Mutex<HashSet<DiskId>>,
     pub commands: Mutex<Vec<(GroupId, Command)>>,
+    pub command_delay: Mutex<Duration>,
     manifests: Mutex<HashMap<ManifestId, Vec<ChunkSpan>>>,
     /// The map that the next refresh fetches.
     pub newer_map: Mutex<Option<Arc<ClusterMap>>>,
@@ -109,6 +110,7 @@ impl Fake {
             down: Mutex::default(),
             local: Mutex::default(),
             commands: Mutex::default(),
+            command_delay: Mutex::default(),
             manifests: Mutex::default(),
             newer_map: Mutex::default(),
             garbage: Mutex::default(),
@@ -229,7 +231,14 @@ impl Disks for Fake {
 impl MetaService for Fake {
     fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         self.commands.lock().push((group, envelope.command));
-        async { Ok(Ok(Outcome::Done)) }.boxed()
+        let delay = *self.command_delay.lock();
+        async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            Ok(Ok(Outcome::Done))
+        }
+        .boxed()
     }
 
     fn query(&self, _: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {

@@ -8,13 +8,15 @@ use cairn_storage_api::meta::command::NewBody;
 use cairn_storage_api::meta::pending::{Confirm, Fail, MAX_WRITES};
 use cairn_storage_base::types::{GroupId, Level, ManifestId};
 use futures::future::{BoxFuture, FutureExt, ready};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Writer, Written, pending_disks};
 use crate::since::Since;
 
 /// How long confirmations are collected for one command, which costs every voter an fsync.
 const CONFIRM_DELAY: Duration = Duration::from_millis(500);
+/// How long a response waits for a missing piece to be recorded. The node that lost it may have led the group.
+const FAIL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The confirmations that have not been sent yet. Each entry has a task that removes it after [`CONFIRM_DELAY`].
 pub(super) type Confirmations = HashMap<GroupId, Vec<ManifestId>>;
@@ -54,7 +56,7 @@ impl PendingWrite {
             writer.confirm(chunk.id.group, manifest);
         } else {
             // The object is committed either way. If this fails, the write expires.
-            let _ = writer.client.submit(chunk.id.group, Fail { manifest }).await;
+            let _ = timeout(FAIL_TIMEOUT, writer.client.submit(chunk.id.group, Fail { manifest })).await;
         }
     }
 }

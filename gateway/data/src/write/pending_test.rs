@@ -59,6 +59,14 @@ async fn a_copy_that_fails_or_hangs_is_reported_before_the_response() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_committed_write_does_not_wait_long_for_a_group_without_a_leader() {
+    let (fake, path) = cluster(70);
+    fake.faults(2, |faults| faults.put_error = Some(DiskError::Full));
+    *fake.command_delay.lock() = Duration::from_secs(60);
+    assert_eq!(upload(&path).await.1, [20, 2_070]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn once_a_disk_is_overdue_the_commit_itself_queues_the_repair() {
     let (fake, path) = cluster(5_000);
     assert_eq!(upload(&path).await.1, [20, 180]);
