@@ -80,6 +80,7 @@ impl Cluster {
             log: Mutex::new(0),
             issued_ms: Mutex::new(0),
             pause: Mutex::new(None),
+            query_pause: Mutex::new(None),
             disks: Default::default(),
             _directory: dir,
         });
@@ -163,6 +164,15 @@ impl Cluster {
         barrier
     }
 
+    /// Pauses the next query, as [`Self::pause_next_command`] does.
+    pub fn pause_next_query(&self) -> Arc<Barrier> {
+        self.backend.query_pause.lock().insert(Arc::new(Barrier::new(2))).clone()
+    }
+
+    pub fn has_chunks(&self) -> bool {
+        self.backend.disks.iter().any(|disk| !disk.0.lock().is_empty())
+    }
+
     pub fn drop_all_chunks(&self) {
         self.backend.disks.iter().for_each(|disk| disk.0.lock().clear());
     }
@@ -195,6 +205,7 @@ struct Backend {
     log: Mutex<u64>,
     issued_ms: Mutex<u64>,
     pause: Mutex<Option<Arc<Barrier>>>,
+    query_pause: Mutex<Option<Arc<Barrier>>>,
     disks: [Arc<Disk>; 3],
     /// Dropped after the database, which background tasks may keep open for longer than the test.
     _directory: TempDir,
@@ -213,6 +224,13 @@ fn disk_id(number: usize) -> DiskId {
     DiskId([u8::try_from(number).unwrap() + 1; 16])
 }
 
+async fn wait_twice(pause: Option<Arc<Barrier>>) {
+    if let Some(barrier) = pause {
+        barrier.wait().await;
+        barrier.wait().await;
+    }
+}
+
 impl MetaService for Backend {
     fn command(&self, group: GroupId, envelope: Envelope) -> BoxFuture<'_, CommandResult> {
         let mut log = self.log.lock();
@@ -220,20 +238,12 @@ impl MetaService for Backend {
         *self.issued_ms.lock() = envelope.operation.issued_ms;
         let entry = (*log, Batch { stamped_ms: now_ms(), envelopes: vec![envelope] });
         let result = self.group(group).apply(&[entry], b"").unwrap().remove(0).remove(0);
-        let pause = self.pause.lock().take();
-        async move {
-            if let Some(barrier) = pause {
-                barrier.wait().await;
-                barrier.wait().await;
-            }
-            Ok(result)
-        }
-        .boxed()
+        wait_twice(self.pause.lock().take()).map(|()| Ok(result)).boxed()
     }
 
     fn query(&self, group: GroupId, query: Query) -> BoxFuture<'_, Result<Answer, ServiceError>> {
         let answer = self.group(group).query(&query).unwrap();
-        async move { Ok(answer) }.boxed()
+        wait_twice(self.query_pause.lock().take()).map(|()| Ok(answer)).boxed()
     }
 }
 

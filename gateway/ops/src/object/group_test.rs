@@ -1,8 +1,10 @@
-//! Checks that a group detects a gateway that was paused at any point before a commit.
+//! Checks that a group detects a gateway that was paused at any point before a commit, and when a body waits for
+//! its quota check.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cairn_gateway_protocol::auth::Payload;
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_testing::{Cluster, content};
 use cairn_storage_api::meta::record::Attributes;
@@ -51,4 +53,30 @@ async fn a_pause_after_the_age_was_read_makes_the_command_older() {
     };
     publish(&access, access.entry(), NewBody::Empty, Since::now(), command).await.unwrap().unwrap();
     assert!(cluster.issued_ms() <= read_ms.load(Ordering::Relaxed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_is_stored_during_its_quota_check_only_if_no_quota_applied_recently() {
+    const LENGTH: usize = 1 << 20;
+    for was_checked in [false, true] {
+        let cluster = Cluster::new().await;
+        let access = cluster.access().await;
+        let headers = HeaderMap::from_iter([(http::header::CONTENT_LENGTH, LENGTH.into())]);
+        let intake = Intake::from_headers(&headers, Payload::Unsigned, content(LENGTH, 1).into()).unwrap();
+        if was_checked {
+            check_quota(&access, intake.length, None).await.unwrap();
+        }
+        let pause = cluster.pause_next_query();
+        let during_check = async {
+            pause.wait().await;
+            // Paused time advances only when nothing else can run.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            let has_chunks = cluster.has_chunks();
+            pause.wait().await;
+            has_chunks
+        };
+        let (stored, had_chunks) = tokio::join!(store(&access, access.entry().group, intake, None), during_check);
+        stored.unwrap().2.finish().await;
+        assert_eq!((had_chunks, cluster.has_chunks()), (was_checked, true));
+    }
 }
