@@ -10,7 +10,7 @@ use cairn_storage_api::client::Client;
 use cairn_storage_api::cluster::tolerance;
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::placement::Tolerance;
-use cairn_storage_base::types::{ChunkId, DiskId, GroupId};
+use cairn_storage_base::types::{ChunkId, DiskId, GroupId, Level};
 
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -97,6 +97,13 @@ impl Observation {
         if let Some(silent) = self.members().find(|disk| self.is_up(disk.id) && !self.conditions.contains_key(&disk.id))
         {
             return Some(format!("disk {} has not reported its damage", silent.id));
+        }
+        // A report names the node's gaps and its groups' voters. Older releases may be unable to collect reports.
+        let is_unreported = |node| map.node(node).is_some() && self.reports.iter().all(|report| report.node != node);
+        if self.level >= Level::V6
+            && let Some(silent) = self.overview.nodes.iter().find(|node| node.up && is_unreported(node.id))
+        {
+            return Some(format!("node {} has not reported its state", silent.id));
         }
         if self.work().any(|(_, work)| work.incomplete > work.incomplete_chunks.len() as u64) {
             return Some("disks have found more incomplete chunks than they can report".to_owned());

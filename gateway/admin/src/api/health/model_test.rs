@@ -72,6 +72,7 @@ fn a_complete_cluster_is_healthy_and_has_the_tolerance_of_its_layout() {
     assert_eq!((status.health, status.condition, status.tolerance.disks), (Health::Healthy, Condition::Good, 2));
     assert_eq!((kinds(&status), status.disks[0].used), (vec![], Some(50 * GIB)));
     assert_eq!(after(|seen| seen.statistics.clear()).health, Health::Unavailable);
+    assert_eq!(after(|seen| seen.level = Level::V6).health, Health::Healthy);
 }
 
 #[test]
@@ -118,7 +119,8 @@ fn a_voter_counts_only_once_its_group_has_committed_it() {
 
 #[test]
 fn an_unknown_tolerance_is_not_healthy() {
-    let changes: [fn(&mut Observation); 4] = [
+    let changes: [fn(&mut Observation); 5] = [
+        |seen| (seen.level, seen.reports) = (Level::V6, Vec::new()),
         |seen| seen.examined.skipped = 1,
         |seen| seen.examined.unexplained = 1,
         |seen| seen.reports[0].disks[0].work.incomplete = 1,
