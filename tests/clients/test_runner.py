@@ -49,6 +49,14 @@ def test_a_run_that_went_wrong_fails(tmp_path, cases, status):
     assert not results_of(tmp_path, cases, status).summarize([], strict=False)
 
 
+def test_files_without_isolated_tests_in_the_default_tier_pass(tmp_path):
+    file = tmp_path / "test_sample.py"
+    file.write_text("# The full tier adds a test with mark.isolated.\ndef test_passes(): pass\n")
+    results = Results()
+    RUNNER["run_client_tests"](results, [file], "", jobs=1, full=False)
+    assert (results.passed, results.failed) == (1, [])
+
+
 def test_a_run_lists_its_twenty_slowest_tests_and_counts_those_over_the_budget(capsys):
     Results(seconds={f"test{seconds}": seconds for seconds in range(1, 26)}).print_slowest(99, full=False)
     lines = capsys.readouterr().out.splitlines()
