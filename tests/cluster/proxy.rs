@@ -27,6 +27,8 @@ struct State {
     names: HashMap<u64, usize>,
     cut: HashSet<(usize, usize)>,
     firewalled: HashSet<usize>,
+    /// The number of calls of `Network::reset`.
+    resets: u64,
     slow: HashMap<usize, Duration>,
     /// The bytes per second that reach a node, and when its link is next free.
     rates: HashMap<usize, (u32, Instant)>,
@@ -77,6 +79,12 @@ impl Network {
         state.firewalled.clear();
         state.slow.clear();
         state.rates.clear();
+    }
+
+    /// Like `heal`, but closes the connections that were blocked, so that their data is lost.
+    pub fn reset(&self) {
+        self.0.lock().resets += 1;
+        self.heal();
     }
 
     /// Returns whether traffic between the caller and the node is blocked in this direction.
@@ -185,8 +193,12 @@ async fn copy(
         if let Some(delay) = network.delay(node) {
             tokio::time::sleep(delay).await;
         }
+        let resets = network.0.lock().resets;
         while network.is_cut(from, node, way) {
             tokio::time::sleep(POLL_INTERVAL).await;
+            if network.0.lock().resets != resets {
+                return;
+            }
         }
         let is_limited = matches!(way, Direction::There) && network.reserve(node, 0).is_some();
         for packet in buffer[..len].chunks(if is_limited { PACKET } else { len }) {

@@ -17,7 +17,7 @@ use crate::schema::{
     Cf, KeyRange, bucket_in_setting_key, name_after, referenced_hash, referring_manifest, sealed_id, setting_in,
     target_of, timed, user_in,
 };
-use crate::stored::pending::PendingCounts;
+use crate::stored::pending::{PendingCounts, PendingWrite};
 use crate::stored::{self, GroupState, Stored, StoredRepair, StoredSetting, UploadCount, UploadHandle, UserEpoch};
 use crate::view::View;
 use crate::{read, versions};
@@ -72,6 +72,9 @@ pub(crate) fn evaluate_if_cheap<'a>(
         Query::Repairs { .. } if group != ROOT_GROUP => {
             let is_empty = matches!(ask(&Query::Statistics)?, Answer::Statistics(all) if all.queued_repairs == 0);
             is_empty.then_some(Answer::Repairs(Vec::new()))
+        }
+        Query::PendingChunks { .. } => {
+            matches!(ask(&Query::PendingWrites)?, Answer::PendingWrites(0)).then_some(Answer::Repairs(Vec::new()))
         }
         Query::Garbage(GarbageQuery::State { ref manifests }) if manifests.is_empty() => Some(ask(query)?),
         _ => query.is_point().then(|| ask(query)).transpose()?,
@@ -309,6 +312,7 @@ fn evaluate_bucket_query(view: &View<'_>, query: &Query) -> Result<Answer, MetaE
             let counts: PendingCounts = view.load(&view.keys.pending_counts())?.unwrap_or_default();
             Ok(Answer::PendingWrites(counts.current.saturating_add(counts.previous)))
         }
+        Query::PendingChunks { limit } => pending_chunks(view, bounded(*limit)),
         Query::Repairs { limit } => repairs(view, bounded(*limit)),
         Query::BucketsWith { setting } => {
             let mut buckets = Vec::new();
@@ -426,6 +430,19 @@ fn referrers(view: &View<'_>, hashes: &[[u8; 32]], limit: usize) -> Result<Answe
         })?;
     }
     Ok(Answer::Referrers(manifests))
+}
+
+fn pending_chunks(view: &View<'_>, limit: usize) -> Result<Answer, MetaError> {
+    let counts: PendingCounts = view.load(&view.keys.pending_counts())?.unwrap_or_default();
+    let mut entries = Vec::new();
+    for generation in [counts.generation.wrapping_sub(1), counts.generation] {
+        view.scan(&view.keys.pending_writes(generation), limit - entries.len(), |key, value| {
+            let PendingWrite { hash, known } = stored::decode(value, key)?;
+            entries.push(RepairEntry { hash, queued_ms: 0, known });
+            Ok(())
+        })?;
+    }
+    Ok(Answer::Repairs(entries))
 }
 
 fn repairs(view: &View<'_>, limit: usize) -> Result<Answer, MetaError> {

@@ -137,6 +137,7 @@ requests! { Query, Answer, Query, identity, Some;
     References { after: Option<Hash>, limit: u32 } -> Vec<Hash> { Answer::References(hashes) => hashes }
     Referrers { hashes: Vec<Hash>, limit: u32 } -> BTreeSet<ManifestId> { Answer::Referrers(manifests) => manifests }
     PendingWrites {} -> u64 { Answer::PendingWrites(count) => count }
+    PendingChunks { limit: u32 } -> Vec<RepairEntry> { Answer::Repairs(entries) => entries }
     Repairs { limit: u32 } -> Vec<RepairEntry> { Answer::Repairs(entries) => entries }
     DueGarbage { now_ms: UnixMillis, grace_ms: u64, limit: u32 } -> (Vec<Hash>, u32) {
         Answer::DueGarbage { hashes, limit } => (hashes, limit)

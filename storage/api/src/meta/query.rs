@@ -274,6 +274,10 @@ pub enum Query {
     UnfinishedRestore,
     /// The number of [pending writes](super::pending); needs cluster level 6.
     PendingWrites,
+    /// `Answer::Repairs`: the chunks of pending writes, with a `queued_ms` of 0. Needs cluster level 6.
+    PendingChunks {
+        limit: u32,
+    },
 }
 
 /// The fields of `Query::Object`.

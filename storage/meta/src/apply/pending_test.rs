@@ -103,6 +103,11 @@ proptest! {
             prop_assert!(entries.iter().all(|entry| entry.known == DISKS[..2]));
             prop_assert_eq!(&BTreeSet::from_iter(entries.iter().map(|entry| entry.hash)), &queued);
             prop_assert_eq!(rig.ask(Query::PendingWrites), Answer::PendingWrites(ages.len() as u64));
+            for limit in [1, 100] {
+                let Answer::Repairs(listed) = rig.ask(Query::PendingChunks { limit }) else { panic!("wrong answer") };
+                prop_assert_eq!(listed.len(), ages.len().min(limit as usize));
+                prop_assert!(listed.iter().all(|entry| ages.keys().any(|id| hash(*id, 0) == entry.hash)));
+            }
         }
     }
 }

@@ -83,6 +83,7 @@ pub fn queries() -> Vec<Query> {
         Query::Shareable { manifest: MANIFEST, range: 1..10 },
         Query::UnfinishedRestore,
         Query::PendingWrites,
+        Query::PendingChunks { limit: 9 },
     ]
 }
 

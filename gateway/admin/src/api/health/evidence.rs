@@ -63,9 +63,9 @@ impl Observation {
         listed.map(|piece| piece.chunk()).filter(|chunk| chunk.group == group).collect()
     }
 
-    /// Returns the chunks of `group` that a disk has named as corrupt or as lacking a piece.
+    /// Returns the chunks of `group` that a disk has named as corrupt or as lacking a piece, or that are overdue.
     pub fn named_chunks(&self, group: GroupId) -> BTreeSet<ChunkId> {
-        let incomplete = self.work().flat_map(|(_, work)| &work.incomplete_chunks).copied();
+        let incomplete = self.work().flat_map(|(_, work)| &work.incomplete_chunks).chain(&self.overdue).copied();
         incomplete.filter(|chunk| chunk.group == group).chain(self.corrupt_chunks(group)).collect()
     }
 

@@ -1,7 +1,8 @@
 //! Distinguishes missing copies from copies in flight. An upload waits only briefly for a chunk's third copy, and then
-//! queues the chunk for repair, so a queue may have entries although nothing is wrong. This module checks the disks.
+//! queues the chunk for repair, so a queue may have entries although nothing is wrong. The reverse holds for a
+//! pending write whose gateway died: it may lack a copy, and is not queued yet. This module checks the disks.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use cairn_storage_api::client::Client;
@@ -9,7 +10,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::status::Stat;
 use cairn_storage_base::placement;
-use cairn_storage_base::types::{ChunkId, ClusterMap, DiskEntry, DiskId, Form, GroupId, now_ms};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskEntry, DiskId, Form, GroupId, Level, ROOT_GROUP, now_ms};
 use cairn_storage_erasure::locate::{Located, Search, locate};
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -36,7 +37,34 @@ async fn all_arrive(client: &Client, map: &ClusterMap, group: GroupId) -> bool {
         return false;
     };
     let is_stuck = entries.first().is_some_and(|oldest| now_ms().saturating_sub(oldest.queued_ms) > STUCK_MS);
-    if is_stuck || entries.len() >= BACKLOG as usize {
+    !is_stuck && arrive(client, map, group, entries).await
+}
+
+/// Returns the chunks of a group's pending writes, or `None` if the group does not respond.
+pub async fn pending_writes(client: &Client, group: GroupId) -> Option<Vec<RepairEntry>> {
+    if group == ROOT_GROUP || client.level() < Level::V6 {
+        return Some(Vec::new());
+    }
+    client.read(group, queries::PendingChunks { limit: BACKLOG }).await.ok()
+}
+
+/// Returns the pending chunks of each group in which one does not reach its disks within [`ARRIVAL_TIMEOUT`].
+pub async fn overdue(
+    client: &Client,
+    map: &ClusterMap,
+    pending: HashMap<GroupId, Vec<RepairEntry>>,
+) -> BTreeSet<ChunkId> {
+    let groups = pending.into_iter().filter(|(_, entries)| !entries.is_empty()).map(|(group, entries)| async move {
+        let chunks: Vec<ChunkId> = entries.iter().map(|entry| ChunkId { group, hash: entry.hash }).collect();
+        let have_arrived = timeout(ARRIVAL_TIMEOUT, arrive(client, map, group, entries)).await == Ok(true);
+        if have_arrived { Vec::new() } else { chunks }
+    });
+    join_all(groups).await.into_iter().flatten().collect()
+}
+
+/// Waits until the chunks are complete. Returns `false` for a backlog, or if a disk does not respond.
+async fn arrive(client: &Client, map: &ClusterMap, group: GroupId, entries: Vec<RepairEntry>) -> bool {
+    if entries.len() >= BACKLOG as usize {
         return false;
     }
     if map.layout.shards.is_some() {

@@ -1,7 +1,7 @@
 //! The cluster's health report, `GET /_cairn/admin/v1/status`.
 //!
 //! This module gathers an [`Observation`] from the nodes, disks and Raft groups, and `model` computes the report from it
-//! without I/O. Only chunks that are queued for repair or known to be damaged are looked up, and only a few are read.
+//! without I/O. Only chunks that are in flight, queued for repair or damaged are looked up, and only a few are read.
 
 mod damage;
 mod deleted_buckets;
@@ -16,7 +16,7 @@ mod model;
 mod model_test;
 mod work;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use cairn_gateway_admin_types::deleted_buckets::DeletedTotals;
@@ -32,9 +32,10 @@ use cairn_storage_api::cluster::report::NodeReport;
 use cairn_storage_api::meta::backup::UnfinishedRestore;
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::GroupStatistics;
+use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::status::{DiskCondition, DiskNews, Overview};
 use cairn_storage_base::supervisor;
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, ROOT_GROUP};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, Epoch, GroupId, Level, ROOT_GROUP};
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use tokio::time::timeout;
 
@@ -55,6 +56,9 @@ pub(super) struct Observation {
     pub reports: Vec<NodeReport>,
     /// Of the groups that respond.
     pub statistics: HashMap<GroupId, GroupStatistics>,
+    pending_writes: HashMap<GroupId, Vec<RepairEntry>>,
+    /// The chunks of pending writes that may lack a piece.
+    overdue: BTreeSet<ChunkId>,
     /// Of the disks that respond; `None` for a disk whose release does not report damage.
     pub conditions: HashMap<DiskId, Option<DiskCondition>>,
     /// The bytes of the pieces on all disks, if all respond.
@@ -134,30 +138,34 @@ async fn report(
     }
     // Under steady writes the repair queues are never empty, because a commit does not wait for a chunk's last piece.
     let status = model::evaluate(&observation);
-    let is_in_flight = status.queued_repairs == 0
-        || status.health == Health::Healthy && in_flight::are_only_in_flight(client, &observation.overview.map).await;
+    let (map, pending) = (&observation.overview.map, std::mem::take(&mut observation.pending_writes));
+    let is_in_flight = async {
+        status.queued_repairs == 0
+            || status.health == Health::Healthy && in_flight::are_only_in_flight(client, map).await
+    };
+    let (is_in_flight, overdue) = tokio::join!(is_in_flight, in_flight::overdue(client, map, pending));
+    observation.overdue = overdue;
     observation.examined = evidence::examine(client, &observation, !is_in_flight).await;
-    Ok(if observation.examined == Examined::default() { status } else { model::evaluate(&observation) })
+    let is_unchanged = observation.examined == Examined::default() && observation.overdue.is_empty();
+    Ok(if is_unchanged { status } else { model::evaluate(&observation) })
 }
 
 /// Gathers the facts about nodes, disks and groups. Looks up no chunk.
 pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
     let overview = client.overview().await?;
     let map = overview.map.clone();
-    let statistics = join_all(map.groups.iter().map(|group| async {
-        Some((group.id, timeout(GROUP_TIMEOUT, client.read(group.id, queries::Statistics {})).await.ok()?.ok()?))
-    }));
+    let groups = join_all(map.groups.iter().map(|group| timeout(GROUP_TIMEOUT, observe_group(client, group.id))));
     let newest = timeout(GROUP_TIMEOUT, client.read(ROOT_GROUP, queries::Map {}));
     let restore = timeout(GROUP_TIMEOUT, backup::unfinished_restore(client));
-    let (statistics, newest, restore, reports, conditions, physical_bytes) = tokio::join!(
-        statistics,
-        newest,
-        restore,
-        client.reports(),
-        conditions(client, &map),
-        physical_bytes(client, &map)
-    );
-    let statistics: HashMap<_, _> = statistics.into_iter().flatten().collect();
+    let (groups, newest, restore, reports, conditions, physical_bytes) =
+        tokio::join!(groups, newest, restore, client.reports(), conditions(client, &map), physical_bytes(client, &map));
+    let (mut statistics, mut pending_writes) = (HashMap::new(), HashMap::new());
+    for (group, response) in map.groups.iter().zip(groups) {
+        if let Ok(Some((pending, counts))) = response {
+            pending_writes.insert(group.id, pending);
+            statistics.insert(group.id, counts);
+        }
+    }
     // By now the nodes may have detected which node failed.
     let overview =
         if statistics.len() == map.groups.len() { overview } else { client.overview().await.unwrap_or(overview) };
@@ -166,6 +174,7 @@ pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
     Ok(Observation {
         reports,
         statistics,
+        pending_writes,
         conditions,
         physical_bytes,
         newest_epoch,
@@ -173,6 +182,12 @@ pub(super) async fn observe(client: &Client) -> Result<Observation, S3Error> {
         level,
         ..Observation::of(overview)
     })
+}
+
+/// Reads the pending writes first, so that one which moves to the repair queue meanwhile is not missed.
+async fn observe_group(client: &Client, group: GroupId) -> Option<(Vec<RepairEntry>, GroupStatistics)> {
+    let pending = in_flight::pending_writes(client, group).await?;
+    Some((pending, client.read(group, queries::Statistics {}).await.ok()?))
 }
 
 impl Observation {
@@ -190,6 +205,8 @@ impl Observation {
             overview,
             reports: Vec::new(),
             statistics: HashMap::new(),
+            pending_writes: HashMap::new(),
+            overdue: BTreeSet::new(),
             conditions: HashMap::new(),
             physical_bytes: None,
             newest_epoch: None,

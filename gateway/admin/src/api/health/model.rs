@@ -81,6 +81,10 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         );
     }
     findings.0.extend(seen.gateway_problems.iter().map(|problem| (Health::Degraded, problem.clone())));
+    if !seen.overdue.is_empty() && findings.health() == Health::Healthy {
+        let cause = "The last copies or shards of recent uploads are overdue.";
+        findings.add(Health::Degraded, "checking", cause, "No action needed: missing ones are repaired.");
+    }
     if seen.has_unchecked_keys && findings.health() == Health::Healthy {
         findings.add(Health::Degraded, "checking", "Checking the buckets' encryption keys.", "No action needed.");
     }
