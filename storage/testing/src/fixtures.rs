@@ -8,8 +8,8 @@ use cairn_storage_api::meta::query::{ObjectQuery, Wanted};
 use cairn_storage_api::meta::record::{Attributes, Body, ETag, VersionRecord, VersionSelector};
 use cairn_storage_api::status::{DiskNews, NodeNews, Overview};
 use cairn_storage_base::types::{
-    BucketId, ClusterMap, DiskEntry, DiskId, DiskState, Epoch, GroupEntry, GroupId, NodeEntry, NodeId, ReplicaId,
-    UserId, VersionId,
+    BucketId, ClusterMap, DataLayout, DiskEntry, DiskId, DiskState, Epoch, Form, GroupEntry, GroupId, NodeEntry,
+    NodeId, ReplicaId, Row, Scheme, ShardTable, Slot, Table, UserId, VersionId,
 };
 
 /// Returns a Raft group id and a lookup query for the object whose key is `number`.
@@ -75,4 +75,25 @@ pub fn cluster(nodes: u8) -> Overview {
     };
     let nodes = (1..=nodes).map(news).collect();
     Overview { map: Arc::new(map), nodes, leaders: Vec::new(), refused: Vec::new() }
+}
+
+/// Returns one node with disks 0 to 5, at 4+2. Each table has one row, in which disk `n` has slot `n`.
+pub fn coded_map() -> ClusterMap {
+    let table = |width: u8| {
+        let slots = (0..width).map(|number| Slot { disk: disk(number), filling: false }).collect();
+        Arc::new(Table::new(vec![Row { slots, ..Row::default() }]).unwrap())
+    };
+    let scheme = Scheme::new(4, 2).unwrap();
+    let entry = |number| DiskEntry { id: disk(number), node: NodeId(1), weight: 1, state: DiskState::Active };
+    ClusterMap {
+        nodes: vec![NodeEntry { id: NodeId(1), address: String::new(), rack: String::new() }],
+        disks: (0..6).map(entry).collect(),
+        layout: DataLayout {
+            redundancy: Form::Shards(scheme),
+            copies: Some(table(3)),
+            shards: Some(ShardTable { scheme, table: table(6) }),
+            ..DataLayout::default()
+        },
+        ..ClusterMap::default()
+    }
 }

@@ -22,8 +22,6 @@ mod replication_approval;
 pub mod restore;
 mod rotate;
 mod routes;
-#[cfg(test)]
-mod samples;
 mod scrub;
 mod site;
 pub mod storage_rules;

@@ -182,7 +182,7 @@ mod tests {
     use cairn_storage_base::types::DataLayout;
 
     use super::*;
-    use crate::api::samples::coded_map;
+    use cairn_storage_testing::fixtures::coded_map;
 
     fn attempt(map: &ClusterMap, name: &str, value: &str) -> Result<ClusterMap, String> {
         changed(map, parse(name, value)?)

@@ -148,7 +148,7 @@ mod tests {
     use cairn_storage_base::types::{Leaver, Slot};
 
     use super::*;
-    use crate::api::samples::{coded_map, disk};
+    use cairn_storage_testing::fixtures::{coded_map, disk};
 
     fn shard_row(map: &mut ClusterMap) -> &mut Row {
         &mut Arc::make_mut(&mut map.layout.shards.as_mut().unwrap().table).rows_mut()[0]

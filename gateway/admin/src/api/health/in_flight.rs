@@ -135,9 +135,9 @@ fn counts(entry: &RepairEntry, home: DiskId, stat: Stat) -> bool {
 #[cfg(test)]
 mod tests {
     use cairn_storage_api::status::PieceInfo;
+    use cairn_storage_testing::fixtures::{coded_map, disk};
 
     use super::*;
-    use crate::api::samples::{coded_map, disk};
 
     #[test]
     fn a_queued_chunk_has_arrived_once_one_form_is_complete() {

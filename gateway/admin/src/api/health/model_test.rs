@@ -8,9 +8,9 @@ use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
 use cairn_storage_api::status::{DiskNews, NodeNews};
 use cairn_storage_base::placement::Tolerance;
 use cairn_storage_base::types::{ChunkId, DataLayout, DiskEntry, GroupEntry, NodeId, ReplicaId};
+use cairn_storage_testing::fixtures::{coded_map, disk};
 
 use super::*;
-use crate::api::samples::{coded_map, disk};
 
 const GIB: u64 = 1 << 30;
 
