@@ -17,6 +17,7 @@ mod error;
 #[cfg(test)]
 mod fake;
 mod hash;
+pub mod in_flight;
 mod intake;
 mod multi_md5;
 mod parallel;

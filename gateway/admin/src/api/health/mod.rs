@@ -7,7 +7,6 @@ mod damage;
 mod deleted_buckets;
 mod events;
 mod evidence;
-mod in_flight;
 mod members;
 mod memory;
 mod metrics;
@@ -24,6 +23,7 @@ use cairn_gateway_admin_types::status::{Backup, EventQueue, Health, ReplicationQ
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::space::Measurement;
+use cairn_gateway_data::in_flight;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_sse::key_check;
 use cairn_storage_api::client::{Client, ServiceError, backup};
