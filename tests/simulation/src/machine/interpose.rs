@@ -66,6 +66,13 @@ unsafe extern "C" fn getrandom(out: *mut c_void, len: usize, flags: c_uint) -> i
     len.cast_signed()
 }
 
+/// RocksDB names the thread in its error about a held lock, and the length of that text reaches the network.
+#[unsafe(no_mangle)]
+extern "C" fn gettid() -> libc::pid_t {
+    // SAFETY: the system call has no arguments.
+    if CLOCKS.get().is_some() { 1 } else { unsafe { libc::syscall(libc::SYS_gettid) as libc::pid_t } }
+}
+
 /// Tokio sleeps here, which is the only place where it reveals its next timer. No socket is ever ready.
 #[unsafe(no_mangle)]
 extern "C" fn epoll_wait(_epoll: c_int, _events: *mut c_void, _capacity: c_int, timeout_ms: c_int) -> c_int {
