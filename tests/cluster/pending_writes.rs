@@ -36,7 +36,7 @@ async fn kill_gateway_after_commit(content: &[u8]) -> (Cluster, usize) {
         }
         () = eventually("the object is committed", TIMEOUT, is_visible) => {}
     }
-    end(&mut cluster.gateway.take().unwrap());
+    end(&mut cluster.gateway.take().expect("a gateway"));
     cluster.network.reset();
     (cluster, third)
 }
