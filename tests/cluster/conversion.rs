@@ -15,8 +15,6 @@ use super::{Cluster, end, log};
 use crate::harness::{S3, body, cairn, cairn_at, eventually, extents, segments};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
-/// The repair rate of each node, in bytes per second. It is low so that faults land during a conversion.
-const REPAIR_RATE: u64 = 1 << 20;
 const BUCKET: &str = "converted";
 const ARGUMENTS: &[&str] = &["--gc-grace", "2s", "--reserve", "64MiB", "--metadata-groups", "2"];
 /// The length of the objects that are written during a conversion: enough for four data shards.
@@ -87,11 +85,10 @@ impl Drill {
     /// Waits for the conversion, then checks all objects, and that the disks store `overhead` bytes for each byte.
     async fn finish_conversion(&self, load: Load, form: &str, overhead: f64) {
         let (cluster, s3) = (&self.cluster, self.cluster.s3());
-        // A node takes over from peers that seem idle, so it may wait for the repair rate on every chunk.
-        let throttled = Duration::from_secs(self.objects * self.object_len as u64 / REPAIR_RATE);
-        cluster
-            .wait_until(TIMEOUT + throttled, |status| status["redundancy"] == form && status["conversion"].is_null())
-            .await;
+        eventually("the conversion ends", TIMEOUT, async || {
+            cluster.status().await.is_some_and(|status| status["redundancy"] == form && status["conversion"].is_null())
+        })
+        .await;
         load.stop.store(true, Ordering::Relaxed);
         let written = load.client.await.expect("the client does not panic");
         assert!(written.iter().any(|(_, is_acknowledged)| *is_acknowledged), "no write succeeded");
@@ -158,8 +155,8 @@ async fn start_default_gateway(cluster: &mut Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_copies_convert_to_shards_and_back_while_nodes_are_killed() {
-    // A conversion takes four seconds or more.
-    let cluster = Cluster::start(4, &[ARGUMENTS, &["--repair-rate", &REPAIR_RATE.to_string()]].concat()).await;
+    // At this rate a conversion takes four seconds or more, so the kill lands during it.
+    let cluster = Cluster::start(4, &[ARGUMENTS, &["--repair-rate", "1MiB"]].concat()).await;
     let mut drill = Drill::write(cluster, 20, 1 << 20).await;
     for (node, form, overhead) in [(3, "2+2", 2.0), (1, "copies", 3.0)] {
         let load = drill.start_conversion(form).await;
@@ -193,8 +190,8 @@ mod full {
         }
         for node in 0..NODES {
             drill.cluster.nodes[node].binary = None;
-            // A conversion takes over half a minute.
-            drill.cluster.nodes[node].arguments.extend(["--repair-rate".to_owned(), REPAIR_RATE.to_string()]);
+            // At this rate a conversion takes over half a minute, so the faults land during it.
+            drill.cluster.nodes[node].arguments.extend(["--repair-rate", "1MiB"].map(str::to_owned));
             drill.cluster.restart(node);
         }
         drill.cluster.binary = None;
