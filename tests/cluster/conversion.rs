@@ -85,10 +85,7 @@ impl Drill {
     /// Waits for the conversion, then checks all objects, and that the disks store `overhead` bytes for each byte.
     async fn finish_conversion(&self, load: Load, form: &str, overhead: f64) {
         let (cluster, s3) = (&self.cluster, self.cluster.s3());
-        eventually("the conversion ends", TIMEOUT, async || {
-            cluster.status().await.is_some_and(|status| status["redundancy"] == form && status["conversion"].is_null())
-        })
-        .await;
+        cluster.wait_until(TIMEOUT, |status| status["redundancy"] == form && status["conversion"].is_null()).await;
         load.stop.store(true, Ordering::Relaxed);
         let written = load.client.await.expect("the client does not panic");
         assert!(written.iter().any(|(_, is_acknowledged)| *is_acknowledged), "no write succeeded");

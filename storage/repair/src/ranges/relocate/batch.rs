@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_storage_api::client::{DiskError, MAX_PIECES, RepairService};
 use cairn_storage_api::meta::{Command, queries};
@@ -10,9 +11,11 @@ use cairn_storage_base::disk_share::Priority;
 use cairn_storage_base::memory;
 use cairn_storage_base::shard::{Trailer, trailer_offset};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, Table};
-use cairn_storage_erasure::locate::{Located, Search, locate};
+use cairn_storage_erasure::locate::{Located, Search, locate, off_thread};
 use futures::StreamExt;
 use futures::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::RangeDisk;
 use super::decide::{Facts, Place, Plan, bound_gives_form, frees_space, max_chunk_len};
@@ -65,6 +68,8 @@ pub struct Batch<'a> {
     pub disk: &'a RangeDisk,
     pub map: &'a ClusterMap,
     pub rules: Rules,
+    /// The batch adds its waits for the repair rate to this.
+    pub waited: &'a Mutex<Duration>,
 }
 
 impl Batch<'_> {
@@ -102,7 +107,30 @@ impl Batch<'_> {
             metrics::counter!("cairn_chunks_moved_total").increment(moved);
             self.disk.world.pace().settled(moved);
         }
+        let blocked = pieces.iter().zip(&outcomes).filter(|(_, outcome)| **outcome == Outcome::Blocked);
+        let deleted = self.deleted(blocked.map(|(piece, _)| piece.id).collect()).await;
+        for (piece, outcome) in pieces.iter().zip(&mut outcomes) {
+            if deleted.contains(&piece.id) {
+                *outcome = Outcome::Done;
+            }
+        }
         outcomes
+    }
+
+    /// Returns those of `ids` that this disk no longer has, usually because another disk converted their chunks. A
+    /// piece whose lookup fails counts as present.
+    async fn deleted(&self, ids: Vec<ChunkId>) -> HashSet<ChunkId> {
+        if ids.is_empty() {
+            return HashSet::new();
+        }
+        let store = self.disk.store.clone();
+        let lookups = move || ids.into_iter().filter(|id| matches!(store.stat(id), Ok(None))).collect();
+        off_thread(lookups).await.unwrap_or_default()
+    }
+
+    async fn drop_deleted(&self, jobs: &mut Vec<Job>) {
+        let deleted = self.deleted(jobs.iter().map(|job| job.piece.id).collect()).await;
+        jobs.retain(|job| !deleted.contains(&job.piece.id));
     }
 
     /// Returns the jobs, and sets the outcomes of the pieces that need none.
@@ -194,11 +222,18 @@ impl Batch<'_> {
         results
     }
 
-    /// Stores the missing pieces of `jobs`, whose chunks have `bytes` bytes, once the repair rate allows it.
-    async fn store_paced(&self, jobs: Vec<Job>, bytes: u32) -> Vec<(Job, Result<(), Failure>)> {
-        let pace = self.disk.world.pace();
+    /// Stores the missing pieces of `jobs`, whose chunks have `bytes` bytes, once the repair rate allows it. Omits the
+    /// jobs whose pieces were deleted since they were planned.
+    async fn store_paced(&self, mut jobs: Vec<Job>, bytes: u32) -> Vec<(Job, Result<(), Failure>)> {
         if bytes > 0 {
-            pace.take(bytes).await;
+            self.drop_deleted(&mut jobs).await;
+            if jobs.is_empty() {
+                return Vec::new();
+            }
+            let started = Instant::now();
+            self.disk.world.pace().take(bytes).await;
+            *self.waited.lock() += started.elapsed();
+            self.drop_deleted(&mut jobs).await;
         }
         let width = concurrency(&jobs);
         let transfers = futures::stream::iter(jobs).map(|mut job| async move {

@@ -60,7 +60,8 @@ pub struct Cluster {
 pub struct Fixture {
     pub cluster: Arc<Cluster>,
     client: Client,
-    pace: Pace,
+    pub pace: Pace,
+    pub pace_calls: AtomicU64,
     pressure: Mutex<Pressure>,
 }
 
@@ -91,7 +92,8 @@ impl Fixture {
         let disks = (0..disks).map(open).collect();
         let cluster = Arc::new(Cluster { disks, referenced: Mutex::default(), queued: Mutex::default(), map });
         let client = Client::new(cluster.clone(), cluster.clone());
-        Arc::new(Self { cluster, client, pace: Pace::new(1 << 30, 1 << 30), pressure: Mutex::default() })
+        let pace = Pace::new(1 << 30, 1 << 30);
+        Arc::new(Self { cluster, client, pace, pace_calls: 0.into(), pressure: Mutex::default() })
     }
 
     /// Changes the map, whose epoch is already the next one.
@@ -137,6 +139,7 @@ impl World for Fixture {
     }
 
     fn pace(&self) -> &Pace {
+        self.pace_calls.fetch_add(1, Ordering::Relaxed);
         &self.pace
     }
 

@@ -207,7 +207,7 @@ async fn empty_worklist(worker: &Worker<'_>) {
         let is_new = inputs != last;
         let is_empty = state.lock().emptied_at.is_some();
         if (is_new || !is_empty) && schedule.is_due(generation, is_new, started) {
-            let rules = Rules { is_retiring: false, may_defer: schedule.may_defer(started) };
+            let rules = Rules { is_retiring: false, may_defer: schedule.may_defer(generation, started) };
             let on_count = |count: Remaining| state.lock().in_worklist = count;
             let source = Source::Worklist { except };
             let tally = or_blocked(disk, worker.pass(&source, rules, Some(&on_count), &mut |_| {}).await);
@@ -243,7 +243,7 @@ async fn retire_schemes(worker: &Worker<'_>) {
         } else if schedule.is_due(generation, false, started) {
             schemes.sort_unstable();
             let source = Source::Spans(schemes.iter().map(|scheme| scheme.id_span()).collect());
-            let rules = Rules { is_retiring: true, may_defer: schedule.may_defer(started) };
+            let rules = Rules { is_retiring: true, may_defer: schedule.may_defer(generation, started) };
             let mut unfinished = HashSet::new();
             let mut on_left = |id: ChunkId| {
                 unfinished.insert(id.form());

@@ -80,6 +80,8 @@ pub struct Tally {
     pub finished: u64,
     pub deferred: u64,
     pub blocked: u64,
+    /// The time spent waiting for the repair rate and for the disk's other sources.
+    pub waited: Duration,
 }
 
 impl Tally {
@@ -91,6 +93,7 @@ impl Tally {
         self.finished += other.finished;
         self.deferred += other.deferred;
         self.blocked += other.blocked;
+        self.waited += other.waited;
     }
 }
 
@@ -183,7 +186,9 @@ impl<'a> Worker<'a> {
         rules: Rules,
         on_left: &mut (dyn FnMut(ChunkId) + Send),
     ) -> Result<Tally, DiskError> {
+        let started = Instant::now();
         let mut logged = self.turn.lock().await;
+        let waited = parking_lot::Mutex::new(started.elapsed());
         // Look the pieces up again: other disks release them too, and large chunks take long.
         let (store, ids) = (self.disk.store.clone(), listed.iter().map(|it| it.0).collect::<Vec<_>>());
         let infos = off_thread(move || ids.iter().map(|id| store.stat(id)).collect::<Result<Vec<_>, _>>()).await??;
@@ -194,7 +199,7 @@ impl<'a> Worker<'a> {
             items.push(*item);
         }
         let map = self.disk.world.client().map();
-        let outcomes = Batch { disk: self.disk, map: &map, rules }.run(&pieces, &mut logged).await;
+        let outcomes = Batch { disk: self.disk, map: &map, rules, waited: &waited }.run(&pieces, &mut logged).await;
         let (mut tally, mut finished, mut added) = (Tally::default(), Vec::new(), Vec::new());
         for ((piece, item), outcome) in pieces.iter().zip(items).zip(outcomes) {
             match outcome {
@@ -212,7 +217,7 @@ impl<'a> Worker<'a> {
         if !finished.is_empty() || !added.is_empty() {
             self.disk.store.change_work(finished, added).await?;
         }
-        Ok(Tally { finished: listed.len() as u64 - tally.left(), ..tally })
+        Ok(Tally { finished: listed.len() as u64 - tally.left(), waited: waited.into_inner(), ..tally })
     }
 
     async fn page(&self, source: &Source, after: Option<ChunkId>, limit: usize) -> Result<Page, DiskError> {
@@ -255,6 +260,8 @@ pub struct Schedule {
     backoff: Duration,
     /// The fewest deferred pieces that a pass has left, and since when.
     fewest_deferred: Option<(u64, Instant)>,
+    /// Whether the last pass left blocked pieces, and ended before a takeover was due.
+    was_blocked: bool,
 }
 
 impl Schedule {
@@ -263,8 +270,13 @@ impl Schedule {
         generation != self.generation || at.is_none_or(|at| now >= at)
     }
 
-    pub fn may_defer(&self, now: Instant) -> bool {
-        self.fewest_deferred.is_none_or(|(_, since)| now < since + TAKEOVER_DELAY)
+    /// A new generation may unblock the disk's own share of the work, which comes before taking over from others.
+    pub fn may_defer(&self, generation: u64, now: Instant) -> bool {
+        !self.is_takeover_due(now) || (self.was_blocked && generation != self.generation)
+    }
+
+    fn is_takeover_due(&self, now: Instant) -> bool {
+        self.fewest_deferred.is_some_and(|(_, since)| now >= since + TAKEOVER_DELAY)
     }
 
     /// Records a pass that ran from `started` until `now`.
@@ -277,9 +289,12 @@ impl Schedule {
         let is_stuck = tally.finished == 0 && generation == self.generation;
         let longest = if tally.deferred > 0 { TAKEOVER_DELAY / 4 } else { BACKOFF.max };
         self.backoff = if is_stuck { BACKOFF.after(self.backoff).min(longest) } else { BACKOFF.first };
-        let rest = if is_stuck { (now - started) * 4 } else { Duration::ZERO }.max(BACKOFF.first);
+        // Futile passes work at most a fifth of the time.
+        let busy = (now - started).saturating_sub(tally.waited);
+        let rest = if is_stuck { busy * 4 } else { Duration::ZERO }.max(BACKOFF.first);
         let has_left = tally.left() > 0;
         self.generation = generation;
+        self.was_blocked = tally.blocked > 0 && !self.is_takeover_due(now);
         self.rested_at = has_left.then(|| now + rest);
         self.retry_at = has_left.then(|| now + rest.max(self.backoff));
     }

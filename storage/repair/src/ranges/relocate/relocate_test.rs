@@ -1,8 +1,11 @@
 //! Tests of the `relocate` task on real chunk stores.
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,10 +19,11 @@ use cairn_storage_erasure::stripe;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::batch::Rules;
 use super::decide::Facts;
 use super::fixture_test::{Disk, Fixture, disk_id};
-use super::pass::{Schedule, Tally};
-use crate::{RangeDisk, RangeProgress, World};
+use super::pass::{Schedule, Source, Tally, Worker};
+use crate::{Pace, RangeDisk, RangeProgress, World};
 
 const LONG: usize = 200_000;
 
@@ -58,11 +62,15 @@ impl Fixture {
         &self.cluster.disks[at]
     }
 
+    fn range_disk(self: &Arc<Self>, at: usize) -> RangeDisk {
+        let Disk { id, store, progress, .. } = self.disk(at);
+        let (store, progress) = (store.clone(), progress.clone());
+        RangeDisk { world: self.clone(), id: *id, store, walk: Arc::default(), progress }
+    }
+
     fn start(self: &Arc<Self>, disks: impl IntoIterator<Item = usize>) -> JoinSet<()> {
         let run = |at| {
-            let Disk { id, store, progress, .. } = self.disk(at);
-            let (store, progress) = (store.clone(), progress.clone());
-            let disk = RangeDisk { world: self.clone(), id: *id, store, walk: Arc::default(), progress };
+            let disk = self.range_disk(at);
             async move { super::run(&disk).await }
         };
         disks.into_iter().map(run).collect()
@@ -178,6 +186,40 @@ async fn the_first_holder_converts_a_chunk_once_and_another_takes_over_from_an_i
     until("disk 0 converts the rest", || fixture.is_settled(0)).await;
     assert_eq!(fixture.disk(3).puts.load(Relaxed), 12);
     assert!((0..4).all(|at| fixture.disk(at).store.usage().chunks == 12));
+}
+
+#[tokio::test]
+async fn pieces_that_another_disk_releases_during_a_batch_are_finished_and_use_no_repair_rate() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    // Chunks of the first length are paced together, and those of the second one at a time.
+    for len in [LONG, 6 << 20] {
+        let mut fixture = fixture();
+        // The first transfer waits for an hour, and a second one would wait for days.
+        Arc::get_mut(&mut fixture).unwrap().pace = Pace::new(1, 1);
+        fixture.pace.take(HOUR.as_secs() as u32).await;
+        let ids = [fixture.put_copies(0, len, &[0]).await, fixture.put_copies(1, len, &[0]).await];
+        fixture.set_scheme(Some(scheme(2, 2)));
+        fixture.list_all([0]).await;
+        let (disk, source) = (fixture.range_disk(0), Source::Worklist { except: Vec::new() });
+        let (worker, mut on_left) = (Worker::new(&disk), |_| {});
+        let mut pass = pin!(worker.pass(&source, Rules { is_retiring: false, may_defer: false }, None, &mut on_left));
+        // Run the pass until it waits for the repair rate.
+        poll_fn(|context| {
+            assert!(pass.as_mut().poll(context).is_pending());
+            if fixture.pace_calls.load(Relaxed) > 0 { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        let releases = ids.map(|id| (id, disk.store.stat(&id).unwrap().unwrap().touched_ms));
+        assert_eq!(disk.store.delete_untouched(releases.to_vec()).await.unwrap(), [true; 2]);
+        tokio::time::pause();
+        tokio::time::advance(HOUR).await;
+        tokio::time::resume();
+
+        let tally = tokio::time::timeout(Duration::from_secs(60), pass).await.expect("no wait for the rate").unwrap();
+        assert_eq!((tally.finished, tally.left()), (2, 0), "{len} bytes");
+        assert_eq!(fixture.disk(0).reads.load(Relaxed), 0, "{len} bytes");
+        assert!(tally.waited >= HOUR, "{tally:?}");
+    }
 }
 
 #[tokio::test]
@@ -314,13 +356,31 @@ fn a_stuck_source_backs_off_and_takes_over_only_without_progress() {
     let at = |seconds| start + Duration::from_secs(seconds);
     for (second, deferred, may_defer) in [(0, 9, true), (3, 8, true), (6, 8, true), (7, 9, false), (8, 0, true)] {
         schedule.record(0, Tally { deferred, ..Tally::default() }, at(second), at(second));
-        assert_eq!(schedule.may_defer(at(second)), may_defer, "after {second} s");
+        assert_eq!(schedule.may_defer(0, at(second)), may_defer, "after {second} s");
     }
     for _ in 0..10 {
         schedule.record(0, Tally { blocked: 1, ..Tally::default() }, at(10), at(10));
     }
     assert!(!schedule.is_due(0, false, at(25)) && schedule.is_due(0, false, at(26)));
     assert!(schedule.is_due(1, false, at(10)) && schedule.is_due(0, true, at(11)));
+}
+
+#[test]
+fn a_source_that_was_blocked_does_its_own_share_before_it_takes_over() {
+    let (mut schedule, start) = (Schedule::default(), Instant::now());
+    let late = start + Duration::from_secs(10);
+    schedule.record(0, Tally { deferred: 1, blocked: 9, ..Tally::default() }, start, start);
+    assert!(!schedule.may_defer(0, late) && schedule.may_defer(1, late));
+    schedule.record(1, Tally { finished: 3, deferred: 6, blocked: 1, ..Tally::default() }, late, late);
+    assert!(!schedule.may_defer(2, late), "a changing cluster must not prevent a takeover");
+}
+
+#[test]
+fn a_stuck_source_rests_for_its_own_work_but_not_for_its_waits() {
+    let (mut schedule, start) = (Schedule::default(), Instant::now());
+    let at = |seconds| start + Duration::from_secs(seconds);
+    schedule.record(0, Tally { deferred: 1, waited: Duration::from_secs(30), ..Tally::default() }, start, at(32));
+    assert!(!schedule.is_due(0, false, at(39)) && schedule.is_due(0, false, at(40)));
 }
 
 #[tokio::test]
