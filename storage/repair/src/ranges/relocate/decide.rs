@@ -196,8 +196,8 @@ pub fn is_replaced(form: Form, row: &Row, disk: DiskId) -> bool {
     !row.slots.iter().enumerate().any(|(position, slot)| slot.filling && replaces(position))
 }
 
-/// Returns the number of rows, in all tables, that name `disk`.
-pub fn rows_naming(layout: &DataLayout, disk: DiskId) -> usize {
-    let rows = layout.tables().flat_map(|(_, table)| table.rows());
+/// Returns the number of rows in `tables` that name `disk`.
+pub fn rows_naming<'a>(tables: impl Iterator<Item = (Form, &'a Table)>, disk: DiskId) -> usize {
+    let rows = tables.flat_map(|(_, table)| table.rows());
     rows.filter(|row| row.holders().any(|(holder, _)| holder == disk)).count()
 }

@@ -98,13 +98,16 @@ impl Progress {
 
     /// Whether the disk has nothing left to relocate under `map`. `signals` is the current count of `placement_work`
     /// signals.
+    ///
+    /// A draining disk does not wait for a retiring table to be dropped: that needs a dead disk to be removed, which in
+    /// turn needs every other disk to be settled.
     pub fn is_settled(&self, map: &ClusterMap, disk: DiskId, signals: u64) -> bool {
         let is_draining = map.disk(disk).is_some_and(|entry| !entry.accepts_chunks());
         let state = self.0.lock();
         state.emptied_at == Some(signals)
             && state.unretired(map).is_empty()
             && leaving_rows(&map.layout, disk).all(|(version, _)| state.released.contains(&version))
-            && !(is_draining && rows_naming(&map.layout, disk) > 0)
+            && !(is_draining && rows_naming(map.layout.current_tables(), disk) > 0)
     }
 }
 
@@ -157,7 +160,7 @@ async fn leave_rows(worker: &Worker<'_>) {
 
 async fn release_rows(worker: &Worker<'_>, map: &ClusterMap, rows: &[(RowVersion, &Row)]) -> Tally {
     let (disk, state) = (worker.disk, &worker.disk.progress.relocate.0);
-    let per_row = disk.store.usage().chunks.div_ceil(rows_naming(&map.layout, disk.id).max(1) as u64);
+    let per_row = disk.store.usage().chunks.div_ceil(rows_naming(map.layout.tables(), disk.id).max(1) as u64);
     let (mut tally, mut unlisted) = (Tally::default(), rows.len() as u64);
     for rows in rows.chunks(ROWS_PER_PASS) {
         state.lock().in_rows = tally.left() + unlisted * per_row;

@@ -332,6 +332,22 @@ async fn a_scheme_retires_once_no_readable_or_needed_stripe_is_left() {
 }
 
 #[tokio::test]
+async fn a_draining_disk_settles_while_only_a_retiring_table_names_it() {
+    let (fixture, old) = (fixture(), scheme(2, 2));
+    fixture.set_scheme(Some(old));
+    let chunk = fixture.put_shards(0, old, 4).await;
+    fixture.cluster.referenced.lock().insert(chunk.hash);
+    fixture.set_scheme(None);
+    fixture.change(|map| map.disks[3].state = DiskState::Draining);
+    assert!(!fixture.is_settled(3));
+
+    let _tasks = fixture.start(0..5);
+    fixture.settle().await;
+    assert_eq!(fixture.places(chunk), on(0..3, Form::Copies));
+    assert_eq!(fixture.client().map().layout.retiring.len(), 1);
+}
+
+#[tokio::test]
 async fn a_missing_shard_is_rebuilt_a_stray_one_is_moved_and_a_forgotten_scheme_is_converted() {
     let (fixture, current) = (fixture(), scheme(2, 2));
     fixture.set_scheme(Some(current));
