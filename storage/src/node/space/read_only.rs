@@ -28,8 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_secs(9);
 /// An allowance in bytes for what opening a disk writes in addition to its unflushed memtables.
 const OPEN_OVERHEAD: u64 = 1 << 20;
-/// The bytes of ballast released beyond those needed. XFS, for one, cannot give a new file all that is free.
-const ALLOCATION_MARGIN: u64 = 1 << 20;
 
 /// Keeps a full disk open for reads only. Returns `None` once it has space again, or the fault if it fails in another
 /// way.
@@ -84,9 +82,9 @@ fn can_reopen(disk: &LocalDisk) -> bool {
 
 /// Whether `needed` bytes are free in `directory`, after releasing ballast if that is enough. Blocks the thread.
 fn make_space(directory: &Path, reserve: u64, needed: u64) -> bool {
-    let free = ballast::free(directory).unwrap_or(0);
-    if needed.saturating_sub(free) <= ballast::left_for_deletes(directory, reserve) {
-        ballast::release_for_deletes(directory, reserve, (needed + ALLOCATION_MARGIN).saturating_sub(free));
+    let lacking = needed.saturating_sub(ballast::free(directory).unwrap_or(0));
+    if lacking <= ballast::left_for_deletes(directory, reserve) {
+        ballast::release_for_deletes(directory, reserve, lacking);
     }
     ballast::can_allocate(directory, needed)
 }
