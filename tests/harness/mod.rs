@@ -209,6 +209,10 @@ impl Server {
         self.directory.path().join("server.log")
     }
 
+    pub fn has_logged(&self, text: &str) -> bool {
+        String::from_utf8_lossy(&fs::read(self.log_path()).unwrap_or_default()).contains(text)
+    }
+
     pub fn log_tail(&self) -> String {
         let text = fs::read(self.log_path()).unwrap_or_default();
         String::from_utf8_lossy(&text[text.len().saturating_sub(6000)..]).into_owned()

@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::io::Write;
+use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
 
 use super::{BUCKET, MIB, by_votes, count_unreadable, fill, has_problem, put_all, start_on_small_disks, unplug};
 use crate::full::take_space;
@@ -197,13 +200,68 @@ async fn fill_completely(files: &[PathBuf], as_root: bool) {
     }
 }
 
+/// Whether a flush has failed. The next write then gets a 503, and the disk is reopened.
+fn has_failed_to_flush(server: &Server) -> bool {
+    server.has_logged("failed to flush metadata")
+}
+
+async fn delete_once_reopened(server: &Server, key: &str) {
+    let s3 = server.s3();
+    eventually("the disk is reopened and takes a delete", TIMEOUT, async || {
+        let status = s3.try_delete(BUCKET, key).await.expect("a response");
+        assert!(status == 204 || status == 503, "{status}");
+        status == 204
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_filled_disk_on_which_a_flush_has_failed_is_reopened_for_deletes() {
+    for file_system in ["ext4", "xfs"] {
+        let Some((server, volume, fillers)) = start_with_fillers(file_system).await else { continue };
+        // The next table files have no space, as if another program had taken it during the flush.
+        let tables = (1..100).map(|number| volume.path.join(format!("disk/meta/db/{number:06}.sst")));
+        let links: Vec<_> = tables.filter(|table| symlink("/dev/full", table).is_ok()).collect();
+        take_space(&fillers[0], 24 << 20);
+        eventually("a flush fails", TIMEOUT, async || has_failed_to_flush(&server)).await;
+        server.send_signal(Signal::STOP);
+        for link in links.iter().filter(|link| link.is_symlink()) {
+            fs::remove_file(link).expect("the link is removed");
+        }
+        take_space(&fillers[1], 0);
+        server.send_signal(Signal::CONT);
+
+        // The delete makes the server notice the failure. Awaiting it could miss the moment below.
+        let s3 = server.s3();
+        tokio::spawn(async move { s3.try_delete(BUCKET, "0").await });
+        let is_reopening = async || server.has_logged("reopening a full disk");
+        eventually(&format!("{file_system} has space to reopen"), TIMEOUT, is_reopening).await;
+
+        // While the disk is closed, the other program takes all but the last quarter of the ballast.
+        server.send_signal(Signal::STOP);
+        let ballast = fs::File::options().write(true).open(volume.path.join("disk/ballast")).expect("a ballast");
+        ballast.set_len(16 << 20).and_then(|()| ballast.sync_all()).expect("the ballast shrinks");
+        drop(ballast);
+        take_space(&fillers[2], 0);
+        server.send_signal(Signal::CONT);
+
+        delete_once_reopened(&server, "0").await;
+        assert_eq!(count_unreadable(&server.s3(), 1..4, MIB).await, 0);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_another_program_fills_takes_deletes_and_starts_again() {
     for file_system in cairn_storage_testing::scaled(&["ext4"][..], &["ext4", "xfs"]) {
         let Some((mut server, _volume, fillers)) = start_with_fillers(file_system).await else { continue };
         let s3 = server.s3();
         fill_completely(&fillers[..8], false).await;
-        s3.delete(BUCKET, "0").await;
+        // The filler may take the released ballast in the middle of a flush.
+        if has_failed_to_flush(&server) {
+            delete_once_reopened(&server, "0").await;
+        } else {
+            s3.delete(BUCKET, "0").await;
+        }
         server.kill();
         fill_completely(&fillers[8..], false).await;
         server.restart().await;

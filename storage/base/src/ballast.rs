@@ -2,7 +2,7 @@
 //! full disk.
 //!
 //! A program that fills the disk also takes whatever the ballast frees, so the space is released in parts. The first
-//! quarter goes when the disk fills up, the next half as deletes need it, and the last quarter only at a start.
+//! quarter goes when the disk fills up, the next half as deletes need it, and the last quarter to open the disk.
 //!
 //! Where preallocation is missing or reserves nothing, as on ZFS, the file is filled with random bytes, which neither
 //! compression nor deduplication can shrink.
@@ -19,6 +19,8 @@ use crate::{durable, runtime};
 const FILE: &str = "ballast";
 /// The temporary file that [`can_allocate`] creates and removes.
 const TRIAL_FILE: &str = "ballast.trial";
+/// The bytes by which [`can_allocate`] asks for less, because XFS keeps the last free blocks for the file's metadata.
+const TRIAL_MARGIN: u64 = 256 << 10;
 /// The free inodes that a disk needs: enough for the files that opening it creates.
 const MIN_INODES: u64 = 32;
 /// The maximum ballast size in bytes, however large the reserve.
@@ -77,13 +79,18 @@ pub fn left_for_deletes(directory: &Path, reserve: u64) -> u64 {
     held(&directory.join(FILE)).saturating_sub(len(reserve) / 4)
 }
 
-/// Frees up to `bytes` of the ballast in `directory`, but not the part that a start needs. Blocks the thread.
+/// Frees up to `bytes` of the ballast in `directory`, but not the part that opening needs. Blocks the thread.
 pub fn release_for_deletes(directory: &Path, reserve: u64, bytes: u64) {
     let (path, bytes) = (directory.join(FILE), bytes.min(left_for_deletes(directory, reserve)));
     if bytes > 0 {
         tracing::warn!(path = %path.display(), bytes, "disk is full; releasing a part of its ballast file for deletes");
         shrink(&path, held(&path).saturating_sub(bytes));
     }
+}
+
+/// Returns the bytes that [`release_if_short`] can free when the disk is opened: the whole ballast. Blocks the thread.
+pub fn left_for_opening(directory: &Path) -> u64 {
+    held(&directory.join(FILE))
 }
 
 /// Returns the free bytes with which a disk that has failed for lack of space is opened again.
@@ -140,7 +147,7 @@ pub fn can_allocate(directory: &Path, len: u64) -> bool {
         return false;
     }
     let path = directory.join(TRIAL_FILE);
-    let result = grow(&path, len, preallocate);
+    let result = grow(&path, len - TRIAL_MARGIN.min(len / 2), preallocate);
     remove(&path);
     result.is_ok()
 }

@@ -305,7 +305,7 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
 /// Refuses to reopen a disk that has so little free space that it would fail again at its first write.
 fn check_free_space(path: &Path, reserve: u64) -> Result<(), Absent> {
     match ballast::free(path) {
-        Ok(free) if free + ballast::left_for_deletes(path, reserve) < ballast::space_to_reopen(reserve) => {
+        Ok(free) if free + ballast::left_for_opening(path) < ballast::space_to_reopen(reserve) => {
             Err(Absent::NotThere(FailureKind::Full.because(format!("it is full: {free} bytes are free"))))
         }
         // The next step checks whether the directory exists.
