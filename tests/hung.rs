@@ -113,7 +113,7 @@ async fn assert_tolerates_hang<H>(server: &mut Server, hang: impl Fn() -> H) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_whose_writes_hang_is_bypassed_within_seconds_and_recovers() {
+async fn in_full_a_disk_whose_writes_hang_is_bypassed_within_seconds_and_recovers() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let Some(disk) = LoopDisk::mount(&directory, "hung", 512) else {
         eprintln!("skipped: a file system of its own cannot be mounted here");

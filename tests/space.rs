@@ -134,7 +134,7 @@ async fn in_full_under_pressure_space_is_back_within_an_hour_and_a_download_in_f
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_that_takes_longer_than_the_shrunken_grace_time_keeps_its_chunks() {
+async fn in_full_an_upload_that_takes_longer_than_the_shrunken_grace_time_keeps_its_chunks() {
     let Some(mut rig) = Rig::start().await else { return };
     let bytes = body(1, 5 * MIB);
     let mut socket =

@@ -116,6 +116,7 @@ def test_tls_alpn_01_and_restarts_that_order_only_for_a_new_name(site):
     assert site.kept("account.json").read_text() != account, "the server had forgotten it"
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_http_01_and_a_renewal_before_the_expiry_that_ends_no_connection(site):
     site.pebble(lifetime=18)

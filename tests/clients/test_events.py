@@ -213,6 +213,7 @@ def test_a_key_is_told_of_by_its_prefix_and_suffix(telling, s3, bucket):
     assert telling.two.wait_for(bucket, 3)[2]["s3"]["object"]["size"] == 0
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_a_target_that_is_down_misses_nothing_and_holds_up_nobody(telling, service, s3, bucket):
     tell(s3, bucket, rule("one", "ObjectCreated:*"), rule("two", "ObjectRemoved:*", id="removed"))

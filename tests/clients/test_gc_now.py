@@ -114,6 +114,7 @@ def reads_without_a_raft_write(server, bucket, key):
     return metric(server.ports["metrics"], "cairn_raft_proposals_total") == before
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_a_run_frees_the_garbage_and_nothing_that_is_in_use(server):
     s3, cairn = server.service.client(), Cairn(server.url, ROOT)

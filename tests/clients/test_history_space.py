@@ -79,12 +79,13 @@ def add_private(site, bucket, directory):
     ("layout", "encryption", "count"),
     [
         ("erasure", "encrypted", scaled(100, 300)),
-        pytest.param("erasure", "plain", 300, marks=pytest.mark.full),
-        pytest.param("copies", "encrypted", 300, marks=pytest.mark.full),
-        pytest.param("copies", "plain", 300, marks=pytest.mark.full),
-        pytest.param("erasure", "encrypted", MANY, marks=[pytest.mark.full, pytest.mark.timeout(3600)]),
+        ("erasure", "plain", 300),
+        ("copies", "encrypted", 300),
+        ("copies", "plain", 300),
+        pytest.param("erasure", "encrypted", MANY, marks=pytest.mark.timeout(3600)),
     ],
 )
+@pytest.mark.full
 @pytest.mark.slow
 def test_a_snapshot_survives_garbage_collection_and_its_space_returns(site, tmp_path, layout, encryption, count):
     cairn, b, local = site.cairn, Bucket.create(site.s3), tmp_path / "local"

@@ -54,7 +54,8 @@ def write_share(site, bucket, numbers):
     return expected
 
 
-@pytest.mark.parametrize("backlog", [400, pytest.param(120_000, marks=[pytest.mark.full, pytest.mark.timeout(3000)])])
+@pytest.mark.parametrize("backlog", [400, pytest.param(120_000, marks=pytest.mark.timeout(3000))])
+@pytest.mark.full
 @pytest.mark.slow
 def test_both_sides_converge_after_the_target_was_stopped_and_the_source_killed(near, far, backlog):
     near.add_target("far", far.url, far.keys)

@@ -326,6 +326,7 @@ def test_a_restored_cluster_can_be_backed_up_and_restored_again(lost, sites):
     assert [version["VersionId"] for version in second.s3.list_object_versions(Bucket="newer")["Versions"]] == versions
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_replication_is_disabled_after_a_restore_unless_it_is_kept(sites):
     target = sites(1).start("--metadata-groups", "1")

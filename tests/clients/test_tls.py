@@ -235,6 +235,7 @@ def until(nodes, holds):
         time.sleep(0.1)
 
 
+@pytest.mark.full
 @pytest.mark.slow
 def test_a_renewed_certificate_is_taken_up_while_a_download_goes_on(nodes, bucket, tmp_path):
     digest = make_file(tmp_path / "large", 64 << 20)

@@ -11,7 +11,7 @@ use crate::harness::{SmallDisk, body, eventually};
 use crate::recovery::{mount, unmount};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_one_node_of_three_down_requests_succeed_and_with_two_they_fail_fast() {
+async fn in_full_with_one_node_of_three_down_requests_succeed_and_with_two_they_fail_fast() {
     let mut cluster = Cluster::start(3, &[]).await;
     let workload = Workload::start(cluster.s3(), 1).await;
     tokio::time::sleep(Duration::from_secs(2)).await;

@@ -101,6 +101,6 @@ async fn in_full_a_disk_restored_from_an_earlier_incarnation_neither_votes_nor_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_restored_from_its_last_incarnation_neither_votes_nor_takes_data() {
+async fn in_full_a_disk_restored_from_its_last_incarnation_neither_votes_nor_takes_data() {
     restore(true).await;
 }

@@ -88,7 +88,7 @@ fn contents(server: &Server) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chunk_whose_copies_are_all_corrupt_is_served_and_rebuilt_from_their_good_blocks() {
+async fn in_full_a_chunk_whose_copies_are_all_corrupt_is_served_and_rebuilt_from_their_good_blocks() {
     let (server, s3) = start(3).await;
     let objects = [("read", body(1, 4 * BLOCK)), ("repaired", body(2, 4 * BLOCK))];
     for (key, bytes) in &objects {
@@ -219,7 +219,7 @@ async fn fsck_names_multipart_appended_and_noncurrent_objects_and_open_uploads()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_reports_lost_chunks_until_their_objects_are_deleted() {
+async fn in_full_status_reports_lost_chunks_until_their_objects_are_deleted() {
     let (server, s3) = start(1).await;
     let (plain, parts) = (body(6, 100_000), body(7, 100_000));
     s3.put(BUCKET, "plain", plain.clone()).await;

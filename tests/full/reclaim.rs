@@ -88,7 +88,7 @@ async fn fill_and_delete(is_kept: fn(&u64) -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_full_of_small_objects_is_empty_after_all_are_deleted() {
+async fn in_full_a_disk_full_of_small_objects_is_empty_after_all_are_deleted() {
     fill_and_delete(|_| false).await;
 }
 

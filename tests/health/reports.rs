@@ -88,7 +88,7 @@ async fn in_full_chunks_of_which_no_disk_has_a_copy_are_reported_as_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn chunks_that_were_only_on_three_replaced_disks_are_reported_until_their_objects_are_deleted() {
+async fn in_full_chunks_that_were_only_on_three_replaced_disks_are_reported_until_their_objects_are_deleted() {
     let mut server = start(6, &[]).await;
     let s3 = server.s3();
     put_all(&s3, 0..150, 20_000).await;

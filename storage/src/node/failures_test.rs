@@ -61,7 +61,7 @@ async fn in_full_four_disks_are_formed_with_four_voters_and_recover_from_the_one
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn recovery_is_left_to_the_node_that_has_the_most_complete_log() {
+async fn in_full_recovery_is_left_to_the_node_that_has_the_most_complete_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut all: Vec<_> = (0..4).map(|node| for_two_failures(&dir.path().join(node.to_string()), 1)).collect();
     let mut nodes = vec![Node::start(all[0].clone()).await.unwrap()];

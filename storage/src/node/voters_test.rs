@@ -188,7 +188,7 @@ async fn the_wait_for_a_learner_ends_when_the_map_withdraws_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lost_metadata_that_nobody_else_has_is_left_where_it_is() {
+async fn in_full_lost_metadata_that_nobody_else_has_is_left_where_it_is() {
     let dir = tempfile::tempdir().unwrap();
     start(dir.path(), 2).await.shutdown().await;
     without_promised_writes(&dir.path().join("disk2"));

@@ -19,7 +19,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_node_of_three_continues_alone_after_a_confirmed_recovery_and_grows_again() {
+async fn in_full_one_node_of_three_continues_alone_after_a_confirmed_recovery_and_grows_again() {
     let mut cluster = Cluster::start(3, &[]).await;
     let s3 = cluster.s3();
     s3.create_bucket("left").await;
@@ -90,7 +90,7 @@ async fn one_node_of_three_continues_alone_after_a_confirmed_recovery_and_grows_
 /// While partitioned, the old majority keeps leading all groups on its side. Nothing can prevent that, but a
 /// gateway that reaches both sides must leave it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_returning_old_majority_yields_to_the_recovered_cluster() {
+async fn in_full_a_returning_old_majority_yields_to_the_recovered_cluster() {
     let mut cluster = Cluster::start(3, &[]).await;
     cluster.name_nodes();
     cluster.s3().create_bucket("kept").await;

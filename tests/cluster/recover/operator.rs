@@ -50,7 +50,7 @@ async fn in_full_draining_one_node_of_three_is_refused_and_finishes_when_forced(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_node_that_forms_a_new_cluster_on_an_empty_disk_is_reported_on_both_sides() {
+async fn in_full_a_first_node_that_forms_a_new_cluster_on_an_empty_disk_is_reported_on_both_sides() {
     let mut cluster = cluster().await;
     cluster.kill(0);
     let disk = disk(&cluster, 0);
