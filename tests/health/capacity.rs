@@ -215,25 +215,54 @@ async fn delete_once_reopened(server: &Server, key: &str) {
     .await;
 }
 
+/// Makes a flush fail for lack of space, and fills the disk with the first two fillers.
+async fn fail_a_flush_and_fill(server: &Server, volume: &LoopDisk, fillers: &[PathBuf]) {
+    // The next table files have no space, as if another program had taken it during the flush.
+    let tables = (1..100).map(|number| volume.path.join(format!("disk/meta/db/{number:06}.sst")));
+    let links: Vec<_> = tables.filter(|table| symlink("/dev/full", table).is_ok()).collect();
+    take_space(&fillers[0], 24 << 20);
+    eventually("a flush fails", TIMEOUT, async || has_failed_to_flush(server)).await;
+    server.send_signal(Signal::STOP);
+    for link in links.iter().filter(|link| link.is_symlink()) {
+        fs::remove_file(link).expect("the link is removed");
+    }
+    take_space(&fillers[1], 0);
+    server.send_signal(Signal::CONT);
+
+    // The delete makes the server notice the failure. Its response may wait until the disk has been reopened.
+    let s3 = server.s3();
+    tokio::spawn(async move { s3.try_delete(BUCKET, "0").await });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_disk_that_is_still_being_filled_stays_open_for_reads_after_a_failed_flush() {
+    for file_system in ["ext4", "xfs"] {
+        let Some((server, volume, fillers)) = start_with_fillers(file_system).await else { continue };
+        fail_a_flush_and_fill(&server, &volume, &fillers).await;
+        let filler = fs::File::options().write(true).open(&fillers[2]).expect("the filler");
+        let (mut len, mut end) = (0, Instant::now() + TIMEOUT);
+        while Instant::now() < end {
+            while rustix::fs::fallocate(&filler, rustix::fs::FallocateFlags::empty(), len, 1 << 20).is_ok() {
+                len += 1 << 20;
+            }
+            if server.has_logged("serves only reads") {
+                end = end.min(Instant::now() + Duration::from_secs(5));
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        assert!(server.has_logged("serves only reads") && !server.has_logged("reopening a full disk"), "{file_system}");
+        assert_eq!(count_unreadable(&server.s3(), 1..4, MIB).await, 0);
+
+        filler.set_len(0).and_then(|()| fs::write(&fillers[0], [])).expect("space is freed");
+        delete_once_reopened(&server, "0").await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_filled_disk_on_which_a_flush_has_failed_is_reopened_for_deletes() {
     for file_system in ["ext4", "xfs"] {
         let Some((server, volume, fillers)) = start_with_fillers(file_system).await else { continue };
-        // The next table files have no space, as if another program had taken it during the flush.
-        let tables = (1..100).map(|number| volume.path.join(format!("disk/meta/db/{number:06}.sst")));
-        let links: Vec<_> = tables.filter(|table| symlink("/dev/full", table).is_ok()).collect();
-        take_space(&fillers[0], 24 << 20);
-        eventually("a flush fails", TIMEOUT, async || has_failed_to_flush(&server)).await;
-        server.send_signal(Signal::STOP);
-        for link in links.iter().filter(|link| link.is_symlink()) {
-            fs::remove_file(link).expect("the link is removed");
-        }
-        take_space(&fillers[1], 0);
-        server.send_signal(Signal::CONT);
-
-        // The delete makes the server notice the failure. Awaiting it could miss the moment below.
-        let s3 = server.s3();
-        tokio::spawn(async move { s3.try_delete(BUCKET, "0").await });
+        fail_a_flush_and_fill(&server, &volume, &fillers).await;
         let is_reopening = async || server.has_logged("reopening a full disk");
         eventually(&format!("{file_system} has space to reopen"), TIMEOUT, is_reopening).await;
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
-use cairn_storage_base::{ballast, runtime, timer};
+use cairn_storage_base::{ballast, runtime};
 
 use crate::node::disk::LocalDisk;
 use crate::node::inner::Inner;
@@ -50,6 +50,8 @@ pub async fn serve_reads(inner: &Inner, disk: &Arc<LocalDisk>, why: &str) -> Opt
 
 async fn wait_for_space(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
     loop {
+        // A program that is still filling the disk gets time to take what the ballast has released.
+        tokio::time::sleep(POLL_INTERVAL).await;
         let polled = disk.clone();
         let poll = runtime::spawn_blocking(move || match polled.check() {
             Ok(()) | Err(DiskFailure { kind: FailureKind::Full, .. }) => Ok(can_reopen(&polled)),
@@ -57,7 +59,7 @@ async fn wait_for_space(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
         });
         match tokio::time::timeout(POLL_TIMEOUT, poll).await {
             Ok(Ok(Ok(true))) => return None,
-            Ok(Ok(Ok(false))) => tokio::time::sleep(timer::until_next(POLL_INTERVAL)).await,
+            Ok(Ok(Ok(false))) => {}
             Ok(Ok(Err(trouble))) => return Some(trouble),
             Ok(Err(error)) => return Some(FailureKind::Unknown.because(error)),
             Err(_) => {
@@ -80,11 +82,12 @@ fn can_reopen(disk: &LocalDisk) -> bool {
             || make_space(disk.path(), reserve, ballast::space_to_reopen(reserve).max(OPEN_OVERHEAD)))
 }
 
-/// Whether `needed` bytes are free in `directory`, after releasing ballast if that is enough. Blocks the thread.
+/// Whether `needed` bytes are free in `directory`. Releases ballast if that is enough, but more than a little counts
+/// only at the next poll: if another program takes it, the disk could not be opened again. Blocks the thread.
 fn make_space(directory: &Path, reserve: u64, needed: u64) -> bool {
     let lacking = needed.saturating_sub(ballast::free(directory).unwrap_or(0));
     if lacking <= ballast::left_for_deletes(directory, reserve) {
         ballast::release_for_deletes(directory, reserve, lacking);
     }
-    ballast::can_allocate(directory, needed)
+    lacking <= needed / 8 && ballast::can_allocate(directory, needed)
 }
