@@ -269,7 +269,8 @@ async fn in_full_a_filled_disk_on_which_a_flush_has_failed_is_reopened_for_delet
         // While the disk is closed, the other program takes all but the last quarter of the ballast.
         server.send_signal(Signal::STOP);
         let ballast = fs::File::options().write(true).open(volume.path.join("disk/ballast")).expect("a ballast");
-        ballast.set_len(16 << 20).and_then(|()| ballast.sync_all()).expect("the ballast shrinks");
+        ballast.set_len(16 << 20).expect("the ballast shrinks");
+        rustix::fs::syncfs(&ballast).expect("its blocks are freed");
         drop(ballast);
         take_space(&fillers[2], 0);
         server.send_signal(Signal::CONT);
