@@ -154,3 +154,4 @@ deps-full: deps-build deps-test deps-lint
 old-release: deps-build
 	@scripts/build-old-release f172897 >/dev/null
 	@scripts/build-old-release af31652 >/dev/null
+	@scripts/build-old-release ca6c5ad4 >/dev/null

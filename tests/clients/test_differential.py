@@ -43,15 +43,7 @@ MEASURED_JSON = re.compile(r"/_cairn/(metrics|admin/v1/(status|clock|upgrade|gc|
 MEASURED_PAGES = re.compile(r"/_cairn/console/(overview|cluster|protection|explain|audit)\?.*")
 
 # A phrase of the changelog, the paths below /_cairn/ that it concerns, and the statuses before and after.
-EXPECTED = [
-    ("An admin request that matches no route", ("admin/v1/nodes", "admin/v1/user-quota"), {400, 404}, {405}),
-    ("until `cairn replication approve` releases them", ("admin/v1/replication/approve/",), {405}, {400}),
-    ("leads each settings card with its state", ("console/settings?", "console/assets/console.css"), {200}, {200}),
-    ("gives an application its own user and key", ("console/keys?",), {200}, {200}),
-    # A refused form shows its page again.
-    ("leads each settings card with its state", ("console/settings?",), {400}, {400}),
-    ("gives an application its own user and key", ("console/keys?",), {400}, {400}),
-]
+EXPECTED = []
 
 
 def is_expected(request, old, new):
@@ -115,14 +107,8 @@ class Pair:
             lines = [json.loads(line) for line in (server.log.parent / "audit").read_text().splitlines()]
             lines = [line for line in lines if line["request_id"] not in self.excepted_ids]
             # The sizes of responses are compared with their headers.
-            lines = [line | {"duration_us": 0, "sent": 0} for line in lines if not is_excepted(line)]
+            lines = [line | {"duration_us": 0, "sent": 0} for line in lines]
             yield collections.Counter(MASK.sub("*", json.dumps(line)) for line in lines)
-
-
-def is_excepted(line):
-    # Without a route, the path below restore/buckets/ is no longer taken for a bucket's name.
-    is_of_restore = line.get("bucket") != "_cairn" or line.get("key", "").startswith("admin/v1/restore/buckets/")
-    return (line["operation"], line.get("status")) == ("Admin", 405) and is_of_restore
 
 
 @contextlib.contextmanager

@@ -15,7 +15,6 @@ from server_process import ROOT, servers
 from sites import replicate, rule, status
 from slow_transfers import begin_upload, slow_download, slow_upload
 from test_openapi import PUBLIC_KEY, Api
-from test_rolling_upgrade import PREVIOUS_RELEASE
 from test_server_flags import metric
 from test_supervisor import gateway
 from tools import eventually, run
@@ -222,6 +221,6 @@ def test_on_three_nodes_a_hold_ends_with_its_download_and_a_run_needs_every_vote
 @pytest.mark.full
 def test_an_older_server_is_named(tmp_path):
     with servers(tmp_path, 1) as [server]:
-        server.start([run(TOP / "scripts/build-old-release", PREVIOUS_RELEASE, timeout=3600).stdout.strip()])
+        server.start([run(TOP / "scripts/build-old-release", "af31652", timeout=3600).stdout.strip()])
         server.wait_until_ready()
         assert "this gateway is too old" in Cairn(server.url, ROOT).fails(*NOW)

@@ -1,4 +1,4 @@
-"""The README's clients work at every stage of a rolling upgrade from the previous release."""
+"""The README's clients work at every stage of a rolling upgrade from each of the last two releases."""
 
 import pytest
 from pages import TOP
@@ -6,12 +6,13 @@ from readme_examples import CLIENTS, run_example
 from server_process import servers
 from tools import run
 
-PREVIOUS_RELEASE = "af31652"
+PREVIOUS_RELEASE = "ca6c5ad4"
 
 
 @pytest.mark.full
-def test_the_clients_upload_and_read_back_while_each_node_is_upgraded(tmp_path):
-    old = run(TOP / "scripts/build-old-release", PREVIOUS_RELEASE).stdout.strip()
+@pytest.mark.parametrize("release", ["af31652", PREVIOUS_RELEASE])
+def test_the_clients_upload_and_read_back_while_each_node_is_upgraded(tmp_path, release):
+    old = run(TOP / "scripts/build-old-release", release).stdout.strip()
     contents = {}
 
     def use_clients(node):

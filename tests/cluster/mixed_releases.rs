@@ -18,6 +18,7 @@ use crate::harness::{body, cairn_at, eventually, free_port};
 
 pub(super) const RELEASE_0_2: Release = Release { commit: "f172897", level: Level::V1 };
 const RELEASE_0_3: Release = Release { commit: "af31652", level: Level::V5 };
+const RELEASE_0_4: Release = Release { commit: "ca6c5ad4", level: Level::V6 };
 const TIMEOUT: Duration = Duration::from_secs(120);
 const NODES: usize = 3;
 /// Number of groups in addition to the root group.
@@ -96,8 +97,18 @@ async fn a_cluster_of_0_3_upgrades_one_node_at_a_time_and_can_go_back_until_fini
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_0_4_upgrades_one_node_at_a_time_and_can_go_back_until_finish() {
+    Box::pin(upgrade_from(RELEASE_0_4)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn in_full_raft_snapshots_pass_between_0_3_and_this_release() {
     Box::pin(super::catch_up::between_releases(&old_binary(&RELEASE_0_3))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_raft_snapshots_pass_between_0_4_and_this_release() {
+    Box::pin(super::catch_up::between_releases(&old_binary(&RELEASE_0_4))).await;
 }
 
 async fn upgrade_from(release: Release) {
