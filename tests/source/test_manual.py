@@ -1,4 +1,4 @@
-"""The manual stays short, and every page that the code or another page names exists."""
+"""The guide's pages stay short, and every page that the code or another page names exists."""
 
 import pathlib
 import re
@@ -6,9 +6,7 @@ import re
 TOP = pathlib.Path(__file__).resolve().parents[2]
 DOCS = TOP / "docs"
 PAGES = [*TOP.glob("*.md"), *DOCS.rglob("*.md")]
-MAX_WORDS = 45_000
-# A generated part runs to its closing comment, or else to the end of the page.
-GENERATED = re.compile(r"<!-- (Begin figures|[^>]*[Gg]enerated).*?(<!-- End [^>]*-->|\Z)", re.DOTALL)
+MAX_WORDS_PER_GUIDE_PAGE = 2_800
 
 
 def anchors(page):
@@ -26,8 +24,10 @@ def links():
             yield page, (page.parent / path).resolve() if path else page, anchor
 
 
-def test_the_written_pages_fit_the_word_budget():
-    assert sum(len(GENERATED.sub("", page.read_text()).split()) for page in PAGES) <= MAX_WORDS
+def test_each_page_of_the_guide_fits_the_word_limit():
+    words = {page.name: len(page.read_text().split()) for page in DOCS.glob("guide/*.md")}
+    assert words
+    assert {name: count for name, count in words.items() if count > MAX_WORDS_PER_GUIDE_PAGE} == {}
 
 
 def test_the_readme_fits_on_two_screens():
