@@ -15,7 +15,7 @@ use cairn_gateway::events::Events;
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::replication::{self, Link, Sender};
 use cairn_gateway::server::tls::Tls;
-use cairn_gateway::server::{Hooks, Limits, serve_with_idle_timeout};
+use cairn_gateway::server::{ConnectionOptions, Hooks, Limits, serve_with_options};
 use cairn_gateway::sse::NamedKeys;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::Credentials;
@@ -143,7 +143,7 @@ pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_epheme
         shutdown.unless(logs.refresh_users()).await;
     }
     let stop = shutdown.clone().requested().boxed();
-    let serving = serve_with_idle_timeout(listener, gateway, hooks, settings.limits.idle_timeout, stop);
+    let serving = serve_with_options(listener, gateway, hooks, connection_options(&settings), stop);
     // MinIO's users wait for the liveness check and then expect their buckets, so a first start serves only once they
     // exist. Dropping `hold` releases the server.
     let (hold, released) = tokio::sync::oneshot::channel::<()>();
@@ -297,7 +297,7 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     let logs = gateway.clone();
     let rejoin = Rejoin::watch(client.clone(), &settings, credentials);
     let stop = rejoin.or_shutdown(shutdown.clone()).boxed();
-    let serving = serve_with_idle_timeout(listener, gateway, hooks, settings.limits.idle_timeout, stop);
+    let serving = serve_with_options(listener, gateway, hooks, connection_options(&settings), stop);
     let started = async {
         if provisioning.is_some() || ready_file.is_some() {
             readiness::wait_for_cluster(&client).await;
@@ -317,6 +317,12 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     logs.finish_access_logs(LOG_FLUSH_TIMEOUT).await;
     audit.finish(LOG_FLUSH_TIMEOUT).await;
     rejoin.restart_if_due(&shutdown).and(served)
+}
+
+fn connection_options(settings: &Settings) -> ConnectionOptions {
+    let mut options = ConnectionOptions::new(settings.limits.idle_timeout);
+    options.header_case = settings.compatibility.header_case;
+    options
 }
 
 /// Validates the keys, tokens and certificates that startup would read, without opening a port or a disk.

@@ -221,8 +221,11 @@ pub mod request {
 /// The HTTP server.
 pub mod server {
     pub use cairn_gateway_server::auxiliary::serve_auxiliary;
-    pub use cairn_gateway_server::options::{Hooks, Limits};
-    pub use cairn_gateway_server::server::{LATENCY_BUCKETS, Ports, serve, serve_with_idle_timeout};
+    pub use cairn_gateway_server::header_case::HeaderCase;
+    pub use cairn_gateway_server::options::{ConnectionOptions, Hooks, Limits};
+    pub use cairn_gateway_server::server::{
+        LATENCY_BUCKETS, Ports, serve, serve_with_idle_timeout, serve_with_options,
+    };
     pub use cairn_gateway_server::tls;
 }
 

@@ -1,5 +1,6 @@
-//! Settings for applications that were written for MinIO.
+//! Settings for applications that were written for MinIO, or for an earlier release.
 
+use cairn_gateway::server::HeaderCase;
 use clap::Args;
 use serde::Deserialize;
 
@@ -26,6 +27,21 @@ pub struct CompatibilityArgs {
         help_heading = section::S3
     )]
     pub cors_allow_origin: Option<Vec<String>>,
+
+    /// Spelling of response header names over HTTP/1 [default: aws]
+    ///
+    /// `aws` spells them as S3 does: `ETag`, `Content-Type`, and `x-amz-*` in lower case. `lower` sends all names in
+    /// lower case, as releases before 0.5.0 did.
+    #[arg(long, env = "CAIRN_HEADER_CASE", value_name = "aws|lower", help_heading = section::S3)]
+    pub header_case: Option<HeaderCaseArg>,
+}
+
+/// The values of `--header-case`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HeaderCaseArg {
+    Aws,
+    Lower,
 }
 
 /// The effective compatibility settings.
@@ -36,12 +52,14 @@ pub struct Compatibility {
     pub invoked_as_minio: bool,
     /// `None` leaves the choice to the cluster's `minio-defaults`.
     pub cors_origins: Option<Vec<String>>,
+    pub header_case: HeaderCase,
 }
 
 impl CompatibilityArgs {
     pub(super) fn or(self, other: Self) -> Self {
         Self {
             minio_defaults: self.minio_defaults.or(other.minio_defaults),
+            header_case: self.header_case.or(other.header_case),
             cors_allow_origin: if self.has_origins() { self.cors_allow_origin } else { other.cors_allow_origin },
         }
     }
@@ -61,6 +79,10 @@ impl CompatibilityArgs {
             minio_defaults: self.minio_defaults.map(|switch| switch == Switch::On),
             invoked_as_minio: false,
             cors_origins: self.has_origins().then(|| origins.collect()),
+            header_case: match self.header_case {
+                None | Some(HeaderCaseArg::Aws) => HeaderCase::Aws,
+                Some(HeaderCaseArg::Lower) => HeaderCase::Lower,
+            },
         }
     }
 }

@@ -40,7 +40,7 @@ def test_curl_puts_and_gets_with_the_headers_of_http_1(server, tmp_path, size):
         return sorted(line.split(":")[0] for line in lines if ":" in line)
 
     for arguments in [["-I"], ["-r", "1-2"], ["-H", "If-None-Match: *"], ["-X", "DELETE"], []]:
-        assert names(*arguments) == names("--http1.1", *arguments), arguments
+        assert names(*arguments) == sorted(map(str.lower, names("--http1.1", *arguments))), arguments
 
 
 def test_a_low_limit_per_address_admits_ten_uploads_on_one_connection(tmp_path):

@@ -10,6 +10,7 @@ pub mod auxiliary;
 mod buffers;
 mod cors;
 mod exchange;
+pub mod header_case;
 pub mod middleware;
 pub mod options;
 mod pace;

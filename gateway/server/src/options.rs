@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 
+use crate::header_case::HeaderCase;
 use crate::tls::Tls;
 
 /// The callbacks and settings that the enclosing process supplies to the server.
@@ -24,6 +25,22 @@ impl Default for Hooks {
     /// Always ready, without metrics or TLS.
     fn default() -> Self {
         Self { ready: Arc::new(|| Box::pin(async { true })), metrics: None, limits: Limits::default(), tls: None }
+    }
+}
+
+/// How the server treats its connections, apart from the [`Limits`].
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct ConnectionOptions {
+    /// How long a connection may be idle between requests.
+    pub idle_timeout: Duration,
+    pub header_case: HeaderCase,
+}
+
+impl ConnectionOptions {
+    /// Returns the default options with this idle timeout.
+    pub fn new(idle_timeout: Duration) -> Self {
+        Self { idle_timeout, header_case: HeaderCase::default() }
     }
 }
 

@@ -9,6 +9,8 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{self, Document};
 use http::{HeaderValue, Response, header};
 
+use crate::header_case::HeaderCase;
+
 /// The format of an error response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorFormat {
@@ -62,12 +64,18 @@ pub(crate) fn error(error: &S3Error, format: ErrorFormat, resource: &str, id: &s
 }
 
 /// Returns a whole HTTP/1.1 response, after which the connection closes, for a request that could not be parsed.
-pub(crate) fn message(error: &S3Error, id: &str, host_id: &str) -> Bytes {
-    let (status, body) = (error.code.status(), xml::error(error, "/", id, host_id).finish());
-    let head = format!(
-        "HTTP/1.1 {status}\r\ncontent-type: application/xml\r\nx-amz-request-id: {id}\r\nx-amz-id-2: {host_id}"
-    );
-    format!("{head}\r\nserver: Cairn\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len()).into()
+pub(crate) fn message(error: &S3Error, id: &str, host_id: &str, header_case: HeaderCase) -> Bytes {
+    let body = xml::error(error, "/", id, host_id).finish();
+    let headers = [
+        ("content-type", "application/xml"),
+        ("x-amz-request-id", id),
+        ("x-amz-id-2", host_id),
+        ("server", "Cairn"),
+        ("connection", "close"),
+        ("content-length", &body.len().to_string()),
+    ];
+    let lines = headers.map(|(name, value)| format!("{}: {value}\r\n", header_case.spell(name)));
+    format!("HTTP/1.1 {}\r\n{}\r\n{body}", error.code.status(), lines.concat()).into()
 }
 
 /// Renders an HTML page with the same information as the XML error.
@@ -110,7 +118,8 @@ mod tests {
     #[test]
     fn details_appear_in_both_xml_and_json() {
         let wrong = S3Error::new(Code::AuthorizationHeaderMalformed).detail("Region", "eu-1");
-        assert!(String::from_utf8_lossy(&message(&wrong, "ID", "HOST")).contains("<Region>eu-1</Region>"));
+        let response = message(&wrong, "ID", "HOST", HeaderCase::Aws);
+        assert!(String::from_utf8_lossy(&response).contains("<Region>eu-1</Region>"));
         let told: serde_json::Value = serde_json::from_str(&json(&wrong, "ID")).unwrap();
         assert_eq!(told["details"], serde_json::json!({ "Region": "eu-1" }));
         assert!(!json(&S3Error::new(Code::AccessDenied), "ID").contains("details"));

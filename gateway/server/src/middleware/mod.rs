@@ -23,6 +23,7 @@ use tower::Service as _;
 use self::outbound::InFlight;
 pub use self::outbound::Outbound;
 use crate::exchange::{BodyState, Exchange, ServiceLevel, render};
+use crate::header_case::HeaderCase;
 use crate::options::Hooks;
 use crate::state::{Port, ServerState};
 
@@ -83,7 +84,7 @@ impl Service {
     }
 
     /// Builds a complete S3 error response to replace the one that hyper generates for a request it cannot parse.
-    pub(crate) fn refusal(&self, status: StatusCode, peer: Peer) -> Bytes {
+    pub(crate) fn refusal(&self, status: StatusCode, peer: Peer, header_case: HeaderCase) -> Bytes {
         let error = match status {
             StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => head_limits::too_large(&self.state.hooks.limits),
             StatusCode::URI_TOO_LONG => Code::InvalidURI.into(),
@@ -91,7 +92,7 @@ impl Service {
         };
         let exchange = Exchange::begin(self.state.clone(), ServiceLevel::Full, "/", (Some(peer), &HeaderMap::new()));
         tracing::debug!(request_id = exchange.id(), %error, "failed to parse HTTP request");
-        let message = render::message(&error, exchange.id(), &self.state.host_id);
+        let message = render::message(&error, exchange.id(), &self.state.host_id, header_case);
         let (status, facts) = (exchange.fail(error).status().as_u16(), exchange.facts());
         facts.trail.ended(&End { operation: facts.operation, status, received: 0, sent: 0, is_whole: true });
         message

@@ -37,7 +37,7 @@ use crate::api::s3::Dropped;
 use crate::exchange::{BodyState, ServiceLevel};
 use crate::middleware::inbound::MAX_BODY;
 use crate::middleware::{Handled, Outbound, Service};
-use crate::options::{Hooks, Limits};
+use crate::options::{ConnectionOptions, Hooks, Limits};
 use crate::pace::Closing;
 use crate::socket::Socket;
 use crate::state::Port;
@@ -73,9 +73,6 @@ pub async fn serve(ports: impl Into<Ports>, gateway: Gateway, hooks: Hooks, shut
 }
 
 /// Like [`serve`], but a connection may be idle between requests for `idle_timeout`.
-///
-/// Not generic, so that the request path is compiled and optimized in this crate instead of the caller's.
-#[inline(never)]
 pub fn serve_with_idle_timeout(
     ports: Ports,
     gateway: Gateway,
@@ -83,14 +80,28 @@ pub fn serve_with_idle_timeout(
     idle_timeout: Duration,
     shutdown: BoxFuture<'_, ()>,
 ) -> BoxFuture<'_, ()> {
-    Box::pin(accept_connections(ports, gateway, hooks, idle_timeout, shutdown))
+    serve_with_options(ports, gateway, hooks, ConnectionOptions::new(idle_timeout), shutdown)
+}
+
+/// Like [`serve`], with further options for its connections.
+///
+/// Not generic, so that the request path is compiled and optimized in this crate instead of the caller's.
+#[inline(never)]
+pub fn serve_with_options(
+    ports: Ports,
+    gateway: Gateway,
+    hooks: Hooks,
+    options: ConnectionOptions,
+    shutdown: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, ()> {
+    Box::pin(accept_connections(ports, gateway, hooks, options, shutdown))
 }
 
 async fn accept_connections(
     ports: Ports,
     gateway: Gateway,
     hooks: Hooks,
-    idle_timeout: Duration,
+    options: ConnectionOptions,
     mut shutdown: BoxFuture<'_, ()>,
 ) {
     // Set this before the first request, because the cluster level decides which master key encrypts secrets.
@@ -112,7 +123,7 @@ async fn accept_connections(
     let console = console.map(|listener| (listener, Service::at(of_console, gateway.clone(), hooks.clone())));
     let port = console.as_ref().map_or(Port::Both, |(listener, _)| Port::S3(listener.local_addr().ok()));
     let service = Service::at(port, gateway, hooks);
-    let shared = Shared { service, limits, idle_timeout, tls, slots, closing };
+    let shared = Shared { service, limits, options, tls, slots, closing };
     let close_idle = || shared.slots.evict(None);
     let mut lane = OverflowTasks::default();
     let mut connections = JoinSet::new();
@@ -168,7 +179,7 @@ async fn accept_connections(
 struct Shared {
     service: Service,
     limits: Limits,
-    idle_timeout: Duration,
+    options: ConnectionOptions,
     tls: Option<Arc<Tls>>,
     slots: Arc<Slots>,
     closing: Closing,
@@ -178,7 +189,7 @@ struct Shared {
 async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, slot: Option<&Slot>) {
     metrics::counter!("cairn_s3_connections_total").increment(1);
     let level = if slot.is_some() { ServiceLevel::Full } else { ServiceLevel::HealthOnly };
-    let Shared { limits, idle_timeout, .. } = shared;
+    let Shared { limits, options: ConnectionOptions { idle_timeout, header_case }, .. } = shared;
     let lifetime = Lifetime { head_timeout: limits.head_timeout, idle_timeout, slot, closing: shared.closing.clone() };
     let Some(opened) = Box::pin(open(stream, peer, &shared, &lifetime)).await else { return };
     let is_refused = shared.tls.is_some() && !opened.secure;
@@ -197,9 +208,14 @@ async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, slot: O
     }
     let refusal = {
         let service = service.clone();
-        Box::new(move |status| service.refusal(status, peer_info))
+        Box::new(move |status| service.refusal(status, peer_info, header_case))
     };
-    let answer = move |request| respond(&service, request, certificate.clone(), level);
+    let answer = move |request| {
+        respond(&service, request, certificate.clone(), level).map(move |mut handled| {
+            header_case.apply(&mut handled.response);
+            handled
+        })
+    };
     serve_http1(opened, peer, refusal, answer, limits, lifetime, level).await;
 }
 

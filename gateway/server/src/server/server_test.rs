@@ -52,6 +52,7 @@ pub(crate) async fn read_response(stream: &mut (impl AsyncRead + Unpin)) -> io::
     loop {
         let text = String::from_utf8_lossy(&seen).into_owned();
         if let Some((head, body)) = text.split_once("\r\n\r\n") {
+            let head = head.to_ascii_lowercase();
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
             if body.len() >= length.map_or(0, |length| length.parse().unwrap()) {
                 return Ok(text);
@@ -78,7 +79,7 @@ async fn a_client_that_waits_for_100_is_refused_without_it() {
     stream.write_all(head).await.unwrap();
     let answer = read_response(&mut stream).await.unwrap();
     assert!(answer.starts_with("HTTP/1.1 403 Forbidden\r\n"), "{answer}");
-    assert!(answer.contains("connection: close\r\n") && answer.contains("<Code>AccessDenied</Code>"), "{answer}");
+    assert!(answer.contains("Connection: close\r\n") && answer.contains("<Code>AccessDenied</Code>"), "{answer}");
     assert!(is_closed(&mut stream).await);
 }
 
@@ -104,7 +105,7 @@ async fn a_client_that_sends_a_large_body_without_waiting_can_read_the_error() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let answer = read_response(&mut stream).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 403") && answer.contains("connection: close"), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 403") && answer.contains("Connection: close"), "{answer}");
     assert!(answer.ends_with("</Error>"), "{answer}");
     // The server does not drain the body forever.
     let endless = async { while stream.write_all(&[0; 64 << 10]).await.is_ok() {} };
@@ -133,7 +134,7 @@ async fn a_client_can_finish_sending_a_rejected_upload_and_read_the_error() {
                 }
                 let answer = read_response(&mut stream).await.unwrap();
                 assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
-                assert!(answer.contains("connection: close") && answer.ends_with("</Error>"), "{answer}");
+                assert!(answer.contains("Connection: close") && answer.ends_with("</Error>"), "{answer}");
             }
         }
     }
@@ -147,8 +148,8 @@ pub(crate) async fn is_refused(stream: &mut (impl AsyncRead + Unpin), status: &s
     let id = head.lines().find_map(|line| line.strip_prefix("x-amz-request-id: ")).unwrap();
     assert!(body.contains(&format!("<Code>{code}</Code>")), "{answer}");
     assert!(body.contains(&format!("<RequestId>{id}</RequestId>")), "{answer}");
-    assert!(head.contains("content-type: application/xml"), "{answer}");
-    assert!(code != "SlowDown" || head.contains("retry-after: "), "{answer}");
+    assert!(head.contains("Content-Type: application/xml"), "{answer}");
+    assert!(code != "SlowDown" || head.contains("Retry-After: "), "{answer}");
 }
 
 fn with_headers(count: usize) -> Vec<u8> {
@@ -213,7 +214,7 @@ async fn an_error_without_a_body_is_not_mistaken_for_a_hyper_rejection() {
             head.push(stream.read_u8().await.unwrap());
         }
         let head = String::from_utf8(head).unwrap();
-        assert!(head.starts_with("HTTP/1.1 403") && !head.contains("connection: close"), "{head}");
+        assert!(head.starts_with("HTTP/1.1 403") && !head.contains("Connection: close"), "{head}");
     }
     stream.write_all(LIVE).await.unwrap();
     assert!(read_response(&mut stream).await.unwrap().starts_with("HTTP/1.1 200"));
