@@ -22,6 +22,7 @@ mod post;
 mod query;
 pub mod sign;
 mod signature;
+mod signed_headers;
 mod verify;
 mod version2;
 

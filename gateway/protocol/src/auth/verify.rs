@@ -13,6 +13,7 @@ use super::chunked::{Chain, ChunkedPayload};
 use super::date::{self, Timestamp};
 use super::error::{AuthError, CREDENTIAL_PREFIX, Mismatch, Place};
 use super::signature::{self, ALGORITHM, EMPTY_SHA256, Hex, KeyCache, Scope, TERMINATOR};
+use super::signed_headers::check_signed_headers;
 use super::{Payload, RequestHead, Rules, query, version2};
 
 /// Maximum difference between a request's time and the server's, in either direction.
@@ -194,7 +195,7 @@ fn parse_header(
         _ if has_no_body(head.headers) => EMPTY_SHA256,
         _ => return Err(AuthError::NoContentSha256),
     };
-    let signed_headers = check_signed_headers(&signed_headers, head.headers, Place::Header)?;
+    let signed_headers = check_signed_headers(&signed_headers, head.headers, body_hash, Place::Header)?;
     let canonical = canonical(head, rules, &signed_headers, body_hash);
     Ok(SignedRequest {
         signs: SignedData::Version4 { scope, timestamp: moment.iso_basic(), forms: canonical.forms() },
@@ -243,7 +244,7 @@ fn parse_query(head: &RequestHead, rules: &Rules, now_ms: u64) -> Result<SignedR
         (.., Some(assumed)) => assumed,
         _ => UNSIGNED_PAYLOAD,
     };
-    let signed_headers = check_signed_headers(&signed_headers, head.headers, Place::Query)?;
+    let signed_headers = check_signed_headers(&signed_headers, head.headers, body_hash, Place::Query)?;
     let canonical =
         Canonical { skip_parameter: Some("X-Amz-Signature"), ..canonical(head, rules, &signed_headers, body_hash) };
     Ok(SignedRequest {
@@ -397,43 +398,6 @@ fn parse_expires(expires: &str) -> Result<u64, AuthError> {
         ));
     }
     Ok(seconds)
-}
-
-/// Checks that all headers that affect the request's meaning are signed: the host, and every `x-amz-*` and replica
-/// header present. Returns the list in lower case.
-fn check_signed_headers(list: &str, headers: &HeaderMap, place: Place) -> Result<String, AuthError> {
-    let list = list.to_ascii_lowercase();
-    // The list is copied into the canonical request, where a line break could forge further lines. Each listed header
-    // is copied too, so duplicates would let a short list repeat a long header many times.
-    let mut signed: Vec<&str> = list.split(';').collect();
-    signed.sort_unstable();
-    let is_usual = |name: &str| matches!(name, "host" | "x-amz-content-sha256" | "x-amz-date");
-    let is_name = |name: &&str| is_usual(name) || HeaderName::from_bytes(name.as_bytes()).is_ok();
-    if !signed.is_sorted_by(|one, next| one != next) || !signed.iter().all(is_name) {
-        return Err(AuthError::malformed(
-            place,
-            "SignedHeaders is not a list of distinct header names separated by semicolons.",
-        ));
-    }
-    let mut missing: Vec<&str> = headers
-        .keys()
-        .map(HeaderName::as_str)
-        .filter(|name| {
-            ["x-amz-", crate::replica::PREFIX, crate::lineage::IMPORT_PREFIX, crate::lineage::LINEAGE]
-                .iter()
-                .any(|start| name.starts_with(start))
-        })
-        .filter(|name| signed.binary_search(name).is_err())
-        .collect();
-    if !signed.contains(&"host") {
-        missing.push("host");
-    }
-    drop(signed);
-    if missing.is_empty() {
-        return Ok(list);
-    }
-    missing.sort_unstable();
-    Err(AuthError::HeadersNotSigned(missing.join(", ")))
 }
 
 fn check_signature(signature: &str, place: Place) -> Result<String, AuthError> {

@@ -1,0 +1,51 @@
+//! Validates the `SignedHeaders` of a Signature Version 4 request.
+
+use http::{HeaderMap, HeaderName};
+
+use super::error::{AuthError, Place};
+
+/// Checks that all headers that affect the request's meaning are signed: the host, and every `x-amz-*` and replica
+/// header present. Returns the list in lower case.
+///
+/// As in S3, the list may omit `x-amz-content-sha256` if its value is `body_hash`, the last line of the canonical
+/// request. The signature then covers that value anyway.
+pub(super) fn check_signed_headers(
+    list: &str,
+    headers: &HeaderMap,
+    body_hash: &str,
+    place: Place,
+) -> Result<String, AuthError> {
+    let list = list.to_ascii_lowercase();
+    // The list is copied into the canonical request, where a line break could forge further lines. Each listed header
+    // is copied too, so duplicates would let a short list repeat a long header many times.
+    let mut signed: Vec<&str> = list.split(';').collect();
+    signed.sort_unstable();
+    let is_usual = |name: &str| matches!(name, "host" | "x-amz-content-sha256" | "x-amz-date");
+    let is_name = |name: &&str| is_usual(name) || HeaderName::from_bytes(name.as_bytes()).is_ok();
+    if !signed.is_sorted_by(|one, next| one != next) || !signed.iter().all(is_name) {
+        return Err(AuthError::malformed(
+            place,
+            "SignedHeaders is not a list of distinct header names separated by semicolons.",
+        ));
+    }
+    let mut missing: Vec<&str> = headers
+        .keys()
+        .map(HeaderName::as_str)
+        .filter(|name| {
+            ["x-amz-", crate::replica::PREFIX, crate::lineage::IMPORT_PREFIX, crate::lineage::LINEAGE]
+                .iter()
+                .any(|start| name.starts_with(start))
+        })
+        .filter(|name| signed.binary_search(name).is_err())
+        .filter(|name| *name != "x-amz-content-sha256" || headers.get_all(*name).iter().ne([body_hash]))
+        .collect();
+    if !signed.contains(&"host") {
+        missing.push("host");
+    }
+    drop(signed);
+    if missing.is_empty() {
+        return Ok(list);
+    }
+    missing.sort_unstable();
+    Err(AuthError::HeadersNotSigned(missing.join(", ")))
+}
