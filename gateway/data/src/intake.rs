@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use cairn_gateway_protocol::auth::{Decoder, Payload};
 use cairn_gateway_protocol::body::body_read_error;
@@ -72,6 +72,15 @@ impl Intake {
             return Ok(Self { limit: Some(limit), ..Self::new(headers, payload, body, 0)? });
         }
         Self::from_headers(headers, payload, body)
+    }
+
+    /// Like [`Self::up_to`], but a request with neither a length nor a body counts as empty.
+    pub fn up_to_or_empty(limit: u64, headers: &HeaderMap, payload: Payload, body: Body) -> Result<Self, S3Error> {
+        let has_length = headers.contains_key(header::CONTENT_LENGTH) || headers.contains_key(DECODED_LENGTH);
+        if !has_length && body.is_end_stream() && matches!(payload, Payload::Unsigned | Payload::Sha256(_)) {
+            return Self::new(headers, payload, body, 0);
+        }
+        Self::up_to(limit, headers, payload, body)
     }
 
     fn new(headers: &HeaderMap, payload: Payload, body: Body, length: u64) -> Result<Self, S3Error> {

@@ -51,7 +51,10 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
     let tags = Tags::from_headers(&headers)?.encode();
     let class = storage_class::wanted(&headers, access.gateway().settings())?;
     let condition = conditions::write_condition(&headers)?;
-    let mut intake = Intake::up_to(max_put_length(&access), &headers, payload, body.into_body())?;
+    // `curl -X PUT` sends no length. That creates a folder marker, but for any other key it is probably a mistake, which
+    // would replace the object with an empty one.
+    let open_body = if access.key().ends_with('/') { Intake::up_to_or_empty } else { Intake::up_to };
+    let mut intake = open_body(max_put_length(&access), &headers, payload, body.into_body())?;
     check_put_length(&access, intake.length)?;
     access.admit_acl(&acl).await?;
     if tags.is_some() {
