@@ -65,6 +65,10 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
     assemble::check_order(&asked)?;
     // Encrypted uploads store the digest without checksums, so that it reveals nothing about the plaintext.
     let digests = [true, false].map(|with_checksums| assemble::digest(&asked, &expected, with_checksums));
+    let declares_checksums = expected.algorithm().is_some() || asked.iter().any(|part| !part.checksums.is_empty());
+    // S3 returns the default checksum even if the client did not ask for it, but minio-java 8.5 then finds no ETag.
+    let is_omitted =
+        |checksum: &Checksum| gateway.has_minio_defaults() && !declares_checksums && checksum.algorithm == DEFAULT;
     let mut tries = MAX_TRIES;
     loop {
         tries -= 1;
@@ -74,13 +78,13 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
                 let null = access.found().versioning != Versioning::Enabled;
                 let mut checksum = done.checksum;
                 sse::open_checksum(None, &mut checksum);
+                // A completed upload does not record whether it was created with the default algorithm, or with none.
+                checksum.take_if(|checksum| is_omitted(checksum));
                 return Ok(build_response(&request, (done.version, null), &done.etag, checksum.as_ref()));
             }
             (UploadState::Completed(_) | UploadState::Unknown, _) => return Err(no_such_upload(&id.to_string())),
         };
-        let with_checksums = upload.checksum.is_some()
-            || expected.algorithm().is_some()
-            || asked.iter().any(|part| !part.checksums.is_empty());
+        let with_checksums = upload.checksum.is_some() || declares_checksums;
         let key = sse::of_parts(&access, &upload, &request.headers, with_checksums).await?;
         uploaded.iter_mut().for_each(|part| sse::open_checksum(key.as_ref(), &mut part.checksum));
         let UploadRecord { checksum, attributes, owner, .. } = *upload;
@@ -105,6 +109,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         let manifest = ManifestId::random();
         let is_sealed = attributes.label(Label::Encryption).is_some();
         let kept = sse::kept_checksum(key.as_ref(), object.checksum.as_ref())?;
+        let reported_checksum = object.checksum.as_ref().filter(|whole| checksum.is_some() || !is_omitted(whole));
         let command = |bucket| {
             MaybeReplica(commands::CompleteUpload {
                 bucket,
@@ -122,14 +127,14 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         match access.submit_under(&found, command).await? {
             Ok(Written::New(record)) => {
                 let named = (record.version, record.null);
-                let mut response = build_response(&request, named, &record.etag, object.checksum.as_ref());
+                let mut response = build_response(&request, named, &record.etag, reported_checksum);
                 encryption::insert(response.headers_mut(), &record.attributes, &request.headers);
                 insert_expiration(response.headers_mut(), &found, &request.key, &record);
                 return Ok(response);
             }
             Ok(Written::AlreadyReplicated(version)) => {
                 let named = (version.unwrap_or_default(), version.is_none());
-                return Ok(build_response(&request, named, &etag, object.checksum.as_ref()));
+                return Ok(build_response(&request, named, &etag, reported_checksum));
             }
             Err(Rejection::SettingsChanged) if tries > 0 => group::admit_condition(&access, &condition).await?,
             Err(Rejection::SettingsChanged) => return Err(Code::OperationAborted.into()),
