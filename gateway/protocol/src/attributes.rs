@@ -22,6 +22,19 @@ pub const MAX_USER_METADATA_LEN: usize = 2048;
 /// The content type that S3 reports for an object uploaded without one.
 pub const DEFAULT_CONTENT_TYPE: &str = "binary/octet-stream";
 
+/// The query parameter of a GET or HEAD that overrides `Content-Disposition`.
+pub const DISPOSITION_OVERRIDE: &str = "response-content-disposition";
+
+/// The query parameters of a GET or HEAD that override a response header, and their headers.
+pub static OVERRIDES: [(&str, HeaderName); 6] = [
+    ("response-content-type", CONTENT_TYPE),
+    ("response-cache-control", CACHE_CONTROL),
+    (DISPOSITION_OVERRIDE, CONTENT_DISPOSITION),
+    ("response-content-encoding", CONTENT_ENCODING),
+    ("response-content-language", CONTENT_LANGUAGE),
+    ("response-expires", EXPIRES),
+];
+
 /// Maximum bytes of text per RFC 2047 encoded word. They take 60 Base64 characters, plus 12 of framing.
 const MAX_WORD_LEN: usize = 45;
 
@@ -95,22 +108,36 @@ pub fn to_headers(attributes: &Attributes, headers: &mut HeaderMap) {
 /// # Errors
 /// `InvalidArgument` unless each value is ISO-8859-1 without control characters.
 pub fn override_headers(query: &Params, headers: &mut HeaderMap) -> Result<(), S3Error> {
-    let overrides = [
-        ("response-content-type", CONTENT_TYPE),
-        ("response-cache-control", CACHE_CONTROL),
-        ("response-content-disposition", CONTENT_DISPOSITION),
-        ("response-content-encoding", CONTENT_ENCODING),
-        ("response-content-language", CONTENT_LANGUAGE),
-        ("response-expires", EXPIRES),
-    ];
-    for (parameter, name) in overrides {
+    override_headers_with(query, headers, |_, text| latin_1(text))
+}
+
+/// Like [`override_headers`], but a disposition that ISO-8859-1 cannot represent is sent in UTF-8, as MinIO does.
+///
+/// # Errors
+/// `InvalidArgument` for control characters, and for any other value that is not ISO-8859-1.
+pub fn override_headers_as_minio(query: &Params, headers: &mut HeaderMap) -> Result<(), S3Error> {
+    override_headers_with(query, headers, |parameter, text| {
+        latin_1(text).or_else(|| (parameter == DISPOSITION_OVERRIDE).then(|| text.into()))
+    })
+}
+
+/// Applies the overrides. `encode` turns a parameter's name and text into the bytes of its header, if it can.
+fn override_headers_with(
+    query: &Params,
+    headers: &mut HeaderMap,
+    encode: fn(&str, &str) -> Option<Vec<u8>>,
+) -> Result<(), S3Error> {
+    for (parameter, name) in &OVERRIDES {
         let Some(text) = query.get(parameter) else { continue };
-        let value = latin_1(text).and_then(|bytes| HeaderValue::from_bytes(&bytes).ok()).ok_or_else(|| {
-            S3Error::with(Code::InvalidArgument, "Header value cannot be represented using ISO-8859-1.")
-                .detail("ArgumentName", parameter)
+        let invalid = |problem: &str| {
+            S3Error::with(Code::InvalidArgument, problem)
+                .detail("ArgumentName", *parameter)
                 .detail("ArgumentValue", text)
-        })?;
-        headers.insert(name, value);
+        };
+        let bytes = encode(parameter, text);
+        let bytes = bytes.ok_or_else(|| invalid("Header value cannot be represented using ISO-8859-1."))?;
+        let value = HeaderValue::from_bytes(&bytes);
+        headers.insert(name, value.map_err(|_| invalid("Header value cannot contain control characters."))?);
     }
     Ok(())
 }

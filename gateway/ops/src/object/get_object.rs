@@ -6,6 +6,7 @@ use cairn_gateway_core::request::{Reply, Request};
 use cairn_storage_api::meta::query::{Wanted, WantedBytes};
 use cairn_storage_base::types::now_ms;
 
+use super::overrides::HeaderOverrides;
 use super::response::{RequestedBytes, ServedBytes, build_response};
 use super::{conditions, disclosure, group, lineage, locate, range, tagging};
 
@@ -13,7 +14,7 @@ use super::{conditions, disclosure, group, lineage, locate, range, tagging};
 ///
 /// Conditions are evaluated before any data is read.
 pub async fn handle(access: Access, request: Request) -> Reply {
-    disclosure::check_overrides(&request)?;
+    let overrides = HeaderOverrides::from_request(&request, access.gateway().has_minio_defaults())?;
     let gateway = access.gateway();
     let mut asked = RequestedBytes::from_request(&request)?;
     let customer = Customer::from_headers(&request.headers, || access.is_confidential())?;
@@ -35,7 +36,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         && range::is_suffix_of_empty_object(wanted, object.record.size)
     {
         let given = ServedBytes { span: None, part: None };
-        let mut response = build_response(&request, &access.found(), &object.record, RequestedBytes::Whole, &given)?;
+        let mut response = build_response(&request, &access.found(), &object.record, RequestedBytes::Whole, &given);
+        overrides.apply(response.headers_mut())?;
         disclosure::hide_lock(&access, &object.record, response.headers_mut());
         return Ok(response);
     }
@@ -44,7 +46,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     }
     let found = locate::find(&object.record, object.bytes, object.key)?;
     let given = ServedBytes { span: found.span, part: found.part };
-    let mut response = build_response(&request, &access.found(), &object.record, asked, &given)?;
+    let mut response = build_response(&request, &access.found(), &object.record, asked, &given);
+    overrides.apply(response.headers_mut())?;
     disclosure::hide_lock(&access, &object.record, response.headers_mut());
     lineage::insert(&access, &request.headers, &object.record, response.headers_mut());
     tagging::insert_count(&access, &request.version, &object.record, response.headers_mut());

@@ -8,6 +8,7 @@ use cairn_gateway_protocol::lineage::{FIND_COPY, from_header};
 use cairn_storage_api::meta::query::{Wanted, WantedBytes};
 use cairn_storage_base::types::now_ms;
 
+use super::overrides::HeaderOverrides;
 use super::response::{RequestedBytes, ServedBytes, build_response};
 use super::{conditions, disclosure, group, lineage, range, tagging};
 
@@ -16,7 +17,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     if let Some(wanted) = from_header(&request.headers, FIND_COPY)?.filter(|_| lineage::is_ordered(&access)) {
         return Box::pin(lineage::find_copy(&access, wanted)).await;
     }
-    disclosure::check_overrides(&request)?;
+    let overrides = HeaderOverrides::from_request(&request, access.gateway().has_minio_defaults())?;
     let mut asked = RequestedBytes::from_request(&request)?;
     let wanted = match asked {
         RequestedBytes::Part(number) => Wanted::PartHead(number),
@@ -49,7 +50,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         (RequestedBytes::Part(_), WantedBytes::Unsatisfiable) => return Err(asked.unsatisfiable(&request, &record)),
         (RequestedBytes::Part(_), bytes @ WantedBytes::Nothing) => return Err(error::unexpected_response(&bytes)),
     };
-    let mut response = build_response(&request, &access.found(), &record, asked, &given)?;
+    let mut response = build_response(&request, &access.found(), &record, asked, &given);
+    overrides.apply(response.headers_mut())?;
     disclosure::hide_lock(&access, &record, response.headers_mut());
     lineage::insert(&access, &request.headers, &record, response.headers_mut());
     tagging::insert_count(&access, &request.version, &record, response.headers_mut());

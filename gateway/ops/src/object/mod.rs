@@ -27,6 +27,7 @@ mod force_delete;
 pub mod group;
 pub(crate) mod lineage;
 pub mod locate;
+mod overrides;
 pub mod range;
 pub(crate) mod replica;
 pub(crate) mod response;

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use cairn_gateway_core::bucket::Bucket;
-use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::request::Request;
 use cairn_gateway_core::{encryption, storage_class};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Version;
@@ -106,22 +106,18 @@ pub struct ServedBytes {
 }
 
 /// Builds the status and headers of a GET or HEAD response. The caller adds the body of a GET.
-///
-/// # Errors
-/// `InvalidArgument` if a `response-*` parameter is not a valid header value.
 pub fn build_response(
     request: &Request,
     found: &Bucket,
     record: &VersionRecord,
     asked: RequestedBytes,
     given: &ServedBytes,
-) -> Reply {
+) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     let headers = response.headers_mut();
     // The capacity also covers the headers that are later added to every response.
     headers.reserve(12);
     attributes::to_headers(&record.attributes, headers);
-    attributes::override_headers(&request.query, headers)?;
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     headers.insert(LAST_MODIFIED, http_date(record.modified_ms));
     insert_etag(&record.etag, headers);
@@ -146,7 +142,7 @@ pub fn build_response(
         headers.insert(CONTENT_RANGE, value);
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     }
-    Ok(response)
+    response
 }
 
 /// Adds the date on which the bucket's lifecycle will abort an upload initiated at `initiated_ms`, and the rule's id.

@@ -51,7 +51,7 @@ fn record(size: u64, parts: Option<u16>) -> VersionRecord {
 
 fn reply(request: &Request, record: &VersionRecord, given: &ServedBytes) -> Response<Body> {
     let bucket = plain_bucket();
-    build_response(request, &bucket, record, RequestedBytes::from_request(request).unwrap(), given).unwrap()
+    build_response(request, &bucket, record, RequestedBytes::from_request(request).unwrap(), given)
 }
 
 const WITH_CHECKSUMS: (&str, &str) = ("x-amz-checksum-mode", "ENABLED");
@@ -74,7 +74,7 @@ fn a_request_selects_the_whole_object_a_range_or_a_part() {
 
 #[test]
 fn a_whole_object_has_its_headers_and_a_200() {
-    let request = request(&[("response-content-type", "text/plain")], &[]);
+    let request = request(&[], &[]);
     let response = reply(&request, &record(11, None), &ServedBytes { span: Some((0, 10)), part: None });
     assert_eq!(response.status(), StatusCode::OK);
     let headers = response.headers();
@@ -82,7 +82,7 @@ fn a_whole_object_has_its_headers_and_a_200() {
     assert_eq!(headers[ETAG], format!("\"{}\"", "ab".repeat(16)));
     assert_eq!(headers[LAST_MODIFIED], "Sun, 06 Nov 1994 08:49:37 GMT");
     assert_eq!(headers[ACCEPT_RANGES], "bytes");
-    assert_eq!(headers["content-type"], "text/plain");
+    assert_eq!(headers["content-type"], "binary/octet-stream");
     assert!(!headers.contains_key(CONTENT_RANGE) && !headers.contains_key(CRC32));
 }
 
