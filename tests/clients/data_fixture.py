@@ -20,7 +20,7 @@ from ports import free_port
 from slow_transfers import slow_download
 from tools import eventually
 
-LEVELS = [1, 2, 3, 4, 5, 6]
+LEVELS = [1, 2, 3, 4, 5, 6, 7]
 # Long enough to be erasure-coded, and no multiple of a page.
 CODED_LEN = 140_001
 ROOT = Keys("ROOTROOTROOTROOTROOT", "a-secret-of-the-tests-that-is-long-enough")
@@ -256,6 +256,17 @@ def fill_shared_copies(store):
     s3.delete_object(Bucket="copies", Key="source")
 
 
+def fill_conditional_upload(store):
+    """From level 7: an open upload that was created with `If-None-Match: *`, and an object that has taken its key."""
+    s3, at = store.s3(), {"Bucket": "conditional", "Key": "taken"}
+    s3.create_bucket(Bucket="conditional")
+    s3.meta.events.register(
+        "before-sign.s3.CreateMultipartUpload", lambda request, **_: request.headers.add_header("If-None-Match", "*")
+    )
+    s3.upload_part(**at, UploadId=s3.create_multipart_upload(**at)["UploadId"], PartNumber=1, Body=b"late")
+    s3.put_object(**at, Body=b"first")
+
+
 def text(name):
     """Compressible, and long enough for several frames and content-defined chunks."""
     return b"".join(f"line {number} of {name}\n".encode() for number in range(30_000))
@@ -293,6 +304,7 @@ def write(archive):
             fill_deleted_bucket(store)
             fill_quota(store)
             fill_shared_copies(store)
+            fill_conditional_upload(store)
             fill_storage_rules(store)
             store.cairn("backup", directory / "backup")
         finally:

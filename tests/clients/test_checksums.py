@@ -225,7 +225,6 @@ def test_a_check_that_an_operation_does_not_make_is_refused(s3, bucket, with_hea
         (s3.put_object, {"Bucket": bucket, "Key": "copy"}, {"x-amz-copy-source-if-match": "x"}),
         (s3.upload_part, {**part, "Body": b"x"}, {"If-None-Match": "*"}),
         (s3.upload_part_copy, {**part, "CopySource": source}, {"If-Match": "x"}),
-        (s3.create_multipart_upload, {"Bucket": bucket, "Key": "new"}, {"If-None-Match": "*"}),
         (s3.delete_bucket, {"Bucket": bucket}, {"If-Match": "x"}),
         (s3.put_object, {"Bucket": bucket, "Key": "copy"}, {"If-Unmodified-Since": "Sat, 01 Jan 2000 00:00:00 GMT"}),
         (s3.delete_object, {"Bucket": bucket, "Key": "key"}, {"If-Unmodified-Since": "Sat, 01 Jan 2000 00:00:00 GMT"}),

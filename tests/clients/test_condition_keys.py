@@ -15,7 +15,7 @@ ALL_USERS = "http://acs.amazonaws.com/groups/global/AllUsers"
 LISTS = "ListObjects ListObjectsV2 ListObjectVersions"
 MULTIPART = "CreateMultipartUpload UploadPart UploadPartCopy CompleteMultipartUpload"
 WRITES = f"PutObject CopyObject PostObject RenameObject {MULTIPART}"
-CONDITIONAL = "PutObject CopyObject RenameObject CompleteMultipartUpload"
+CONDITIONAL = "PutObject CopyObject RenameObject CreateMultipartUpload CompleteMultipartUpload"
 
 # For each key: the parameter or the headers that it is taken from, and the operations that may have it.
 KEYS = {

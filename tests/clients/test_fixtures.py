@@ -118,7 +118,17 @@ def check_shared_bodies(store):
     assert used() == shared
 
 
+def check_conditional_upload(s3):
+    [upload] = s3.list_multipart_uploads(Bucket="conditional")["Uploads"]
+    at = {"Bucket": "conditional", "Key": "taken", "UploadId": upload["UploadId"]}
+    parts = [{"PartNumber": 1, "ETag": s3.list_parts(**at)["Parts"][0]["ETag"]}]
+    assert refusal(s3.complete_multipart_upload, **at, MultipartUpload={"Parts": parts}) == "PreconditionFailed"
+    assert contents(s3, "conditional") == {"taken": b"first"}
+
+
 def check(store, ids, level):
+    if level >= 7:
+        check_conditional_upload(store.s3())
     if level >= 6:
         assert contents(store.s3(), "copies") == {"part": FIRST_PART, "whole": FIRST_PART + body("last part", 20_000)}
     if level >= 4:

@@ -67,7 +67,7 @@ fn reduced(record: VersionRecord) -> VersionRecord {
             value.truncate(2);
             true
         }
-        Label::Acl | Label::Initiator | Label::Annotations => false,
+        Label::Acl | Label::Initiator | Label::Annotations | Label::Condition => false,
     });
     VersionRecord { attributes: Attributes { labels, ..Attributes::default() }, ..record }
 }

@@ -22,6 +22,7 @@ use http::HeaderValue;
 use http::header::HOST;
 
 use super::assemble::{self, Expected, MIN_PART_LEN, assemble};
+use super::condition::{authorize_stored, completion_error};
 use super::{recompute, upload_id};
 use crate::object::response::{insert_expiration, write_checksum};
 use crate::object::{check_object_length, conditions, group, replica, version};
@@ -88,8 +89,9 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         let key = sse::of_parts(&access, &upload, &request.headers, with_checksums).await?;
         uploaded.iter_mut().for_each(|part| sse::open_checksum(key.as_ref(), &mut part.checksum));
         let UploadRecord { checksum, attributes, owner, .. } = *upload;
-        // An ACL that was allowed when the upload began may be blocked by now.
         let found = access.found();
+        let stored_condition = authorize_stored(&access, &attributes).await?;
+        // An ACL that was allowed when the upload began may be blocked by now.
         found.check_kept_acl(&Acl::decode(attributes.label(Label::Acl), owner))?;
         // An upload without an algorithm has the default one, whichever checksums its parts were sent with.
         let object = if checksum.is_none() && expected.algorithm() == Some(DEFAULT) {
@@ -144,7 +146,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
             Err(Rejection::Invalid) if attributes.label(Label::Replication).is_some() => {
                 return Err(replica::not_versioned());
             }
-            Err(rejection) => return Err(group::rejected_write(rejection, &request.key, &condition)),
+            Err(rejection) => return Err(completion_error(rejection, &request.key, &condition, &stored_condition)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! CreateMultipartUpload: opens an upload, and records the metadata and encryption of the future object.
+//! CreateMultipartUpload: opens an upload, and records the metadata, encryption and write condition of the future object.
 
 use std::time::Duration;
 
@@ -20,8 +20,9 @@ use futures::future::join_all;
 use http::{HeaderName, HeaderValue};
 
 use super::checksum;
+use super::condition::check_new_upload;
 use crate::object::response::{insert_abort, kind_name};
-use crate::object::{group, replica};
+use crate::object::{conditions, group, replica};
 
 const CHECKSUM_ALGORITHM: HeaderName = HeaderName::from_static("x-amz-checksum-algorithm");
 const CHECKSUM_TYPE: HeaderName = HeaderName::from_static("x-amz-checksum-type");
@@ -50,6 +51,8 @@ pub async fn handle(access: Access, request: Request) -> Reply {
     let marks = replica::marks(&access, &request)?;
     replica::admit(&access, marks.as_deref(), replica::REPLICATE_OBJECT).await?;
     let checksum = checksum::of_upload(&request.headers)?;
+    let condition = conditions::write_condition(&request.headers)?;
+    check_new_upload(&access, &condition).await?;
     let upload = UploadId::random();
     let most = access.gateway().settings().open_uploads;
     let most_of_user = upload_limit_for_group(&access).await?;
@@ -61,6 +64,7 @@ pub async fn handle(access: Access, request: Request) -> Reply {
         attributes.set_label(Label::Lock, lock.label_of_upload());
         attributes.set_label(Label::Tags, tags.clone());
         attributes.set_label(Label::StorageClass, class.clone());
+        attributes.set_label(Label::Condition, condition.to_label());
         if let Some(marks) = &marks {
             marks.insert(&mut attributes);
         }

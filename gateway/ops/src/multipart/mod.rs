@@ -10,6 +10,7 @@ pub mod upload_part_copy;
 
 mod assemble;
 mod checksum;
+mod condition;
 #[cfg(test)]
 mod flow_test;
 mod part;

@@ -39,7 +39,7 @@ pub fn quoted(etag: &ETag) -> String {
     format!("\"{etag}\"")
 }
 
-/// Parses the condition of a PutObject, CompleteMultipartUpload or CopyObject. `If-Match: *` and `If-None-Match` with
+/// Parses the condition of a PutObject, a CopyObject or a multipart upload. `If-Match: *` and `If-None-Match` with
 /// an ETag, which S3 does not implement, follow RFC 9110.
 ///
 /// # Errors
@@ -213,7 +213,7 @@ pub fn range_applies(headers: &HeaderMap, record: &VersionRecord) -> bool {
 }
 
 /// Returns the name of the header that a write condition came from.
-pub(super) fn header_name(condition: &WriteCondition) -> Option<&'static str> {
+pub(crate) fn header_name(condition: &WriteCondition) -> Option<&'static str> {
     match condition {
         WriteCondition::Always => None,
         WriteCondition::Exists | WriteCondition::ETag(_) => Some("If-Match"),

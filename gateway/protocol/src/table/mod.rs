@@ -320,8 +320,8 @@ pub static ROWS: &[OperationSpec] = &[
         .takes(&[P::ObjectETag]),
 
     spec(O::CreateMultipartUpload, "POST", Object, "uploads").needs(PUT_OBJECT)
-        .takes(&[P::Acl, P::Lock, P::Tags, P::Encryption])
-        .uses(NEW_OBJECT),
+        .takes(&[P::ETag, P::Acl, P::Lock, P::Tags, P::Encryption])
+        .uses(NEW_OBJECT.and(K::PRECONDITIONS)),
     spec(O::UploadPartCopy, "PUT", Object, "uploadId").selected_by(COPY).requires("partNumber").needs(PUT_OBJECT)
         .takes(&[P::Encryption, P::Source, P::SourceRange])
         .uses(K::CREATION.and(K::COPY_SOURCE)).defers(K::ATTRIBUTES),

@@ -1,9 +1,10 @@
-//! The values of `Label::Replication`, and the versioned encoding that rules and lineages share with them.
+//! The values of `Label::Replication` and `Label::Condition`, and the versioned encoding that rules and lineages share with them.
 
 use bytes::Bytes;
 use cairn_storage_base::types::{UnixMillis, VersionId};
 use serde::{Deserialize, Serialize};
 
+use super::command::{Rejection, WriteCondition};
 use super::record::{Attributes, Label};
 
 /// The longest [`ReplicaOf::origin`], in bytes.
@@ -93,4 +94,25 @@ pub fn split_origin(origin: &str) -> Option<(&str, VersionId)> {
 pub fn origin(attributes: &Attributes) -> Option<(String, VersionId)> {
     let Status::Replica { origin } = Status::of(attributes)? else { return None };
     split_origin(&origin).map(|(source, version)| (source.to_owned(), version))
+}
+
+/// The first byte of an encoded [`WriteCondition`].
+const CONDITION_FORMAT: u8 = 1;
+
+impl WriteCondition {
+    /// Returns the value of `Label::Condition` for an upload with this condition, or `None` if it needs no label.
+    pub fn to_label(&self) -> Option<Bytes> {
+        (*self != Self::Always).then(|| encode(CONDITION_FORMAT, self))
+    }
+
+    /// Returns the condition in the attributes of an upload, or `Always` if there is none.
+    ///
+    /// # Errors
+    /// `Rejection::Invalid` if the label cannot be decoded, so that a condition is never ignored.
+    pub fn of_upload(attributes: &Attributes) -> Result<Self, Rejection> {
+        match attributes.label(Label::Condition) {
+            None => Ok(Self::Always),
+            Some(label) => decode(CONDITION_FORMAT, label).ok_or(Rejection::Invalid),
+        }
+    }
 }

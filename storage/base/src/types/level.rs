@@ -26,8 +26,10 @@ impl Level {
     pub const V5: Self = Self(5);
     /// Early garbage collection, and copies that share chunks.
     pub const V6: Self = Self(6);
+    /// Multipart uploads that keep a write condition.
+    pub const V7: Self = Self(7);
     /// The highest level that this binary supports. New clusters start at it.
-    pub const NEWEST: Self = Self::V6;
+    pub const NEWEST: Self = Self::V7;
 
     /// Checks that a cluster at this level may use `feature`, a noun phrase that starts the error message.
     ///

@@ -191,7 +191,8 @@ impl Applier<'_> {
                         | Label::StorageClass
                         | Label::Annotations
                         | Label::Replication
-                        | Label::Lineage,
+                        | Label::Lineage
+                        | Label::Condition,
                         _,
                     ) => return Ok(None),
                 };

@@ -53,7 +53,7 @@ impl Applier<'_> {
         most: u32,
     ) -> Applied<Outcome> {
         check_key(key)?;
-        require(attributes.has_good_labels())?;
+        require(attributes.has_good_labels() && WriteCondition::of_upload(&attributes).is_ok())?;
         self.check_bucket(bucket)?;
         let handle = self.keys.upload_handle(bucket, key.as_bytes(), upload);
         if self.overlay.contains(&handle)? {
@@ -133,7 +133,8 @@ impl Applier<'_> {
         Ok(Outcome::Part(Box::new(record)))
     }
 
-    /// Applies `Command::CompleteUpload`: creates a version from the listed parts, and releases the other parts.
+    /// Applies `Command::CompleteUpload`: creates a version from the listed parts, and releases the other parts. Both
+    /// `condition` and the condition that the upload was created with must hold.
     pub(super) fn complete_upload(
         &mut self,
         place: Place<'_>,
@@ -149,7 +150,9 @@ impl Applier<'_> {
         let (entries, others) = self.named_parts(upload, parts)?;
         require(entries.iter().try_fold(0u64, |sum, entry| sum.checked_add(entry.size)) == Some(size))?;
         let old = self.current(place)?;
-        condition.judge(old.as_ref().map(|old| &old.etag))?;
+        let current_etag = old.as_ref().map(|old| &old.etag);
+        condition.judge(current_etag)?;
+        WriteCondition::of_upload(&self.upload_record(place, initiated_ms, upload)?.attributes)?.judge(current_etag)?;
         let in_parts = others.iter().fold(size, |sum, part| sum.saturating_add(part.size));
         self.check_quota_for_version(place, versioning, old.as_ref(), (size, in_parts))?;
 
@@ -163,6 +166,7 @@ impl Applier<'_> {
         }
         let mut record = self.close_upload(place, initiated_ms, upload)?;
         record.attributes.set_label(Label::Initiator, None);
+        record.attributes.set_label(Label::Condition, None);
         self.lock_by_default(place.0, &mut record.attributes)?;
         self.write_parts(manifest, size, &entries)?;
         let content =
@@ -200,6 +204,17 @@ impl Applier<'_> {
         let handle: Option<UploadHandle> =
             self.overlay.load(&self.keys.upload_handle(bucket, key.as_bytes(), upload))?;
         Ok(handle.ok_or(Rejection::NoSuchUpload)?.initiated_ms)
+    }
+
+    /// Loads the record of an upload that is known to be open.
+    fn upload_record(
+        &self,
+        (bucket, key): Place<'_>,
+        initiated_ms: UnixMillis,
+        upload: UploadId,
+    ) -> Result<UploadRecord, MetaError> {
+        let slot = self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload);
+        self.overlay.load(&slot)?.ok_or_else(|| MetaError::corrupt("upload", &slot.bytes))
     }
 
     /// The first `limit` parts of an upload.
@@ -244,9 +259,8 @@ impl Applier<'_> {
         initiated_ms: UnixMillis,
         upload: UploadId,
     ) -> Result<UploadRecord, MetaError> {
-        let slot = self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload);
-        let record = self.overlay.load(&slot)?.ok_or_else(|| MetaError::corrupt("upload", &slot.bytes))?;
-        self.overlay.delete(slot);
+        let record = self.upload_record((bucket, key), initiated_ms, upload)?;
+        self.overlay.delete(self.keys.upload(bucket, key.as_bytes(), initiated_ms, upload));
         self.overlay.delete(self.keys.upload_handle(bucket, key.as_bytes(), upload));
         if let Some(UploadCount(count)) = self.overlay.load(&self.keys.upload_count(bucket))? {
             self.overlay.put(self.keys.upload_count(bucket), &UploadCount(less(count, 1)))?;

@@ -2,6 +2,7 @@ use bytes::Bytes;
 use cairn_storage_api::meta::command::Command;
 use cairn_storage_api::meta::query::{Answer, Query, UploadState, Wanted};
 use cairn_storage_api::meta::record::{DefaultRetention, Lock, LockMode, ObjectLock, Period, Retention, Setting};
+use cairn_storage_base::types::Level;
 
 use super::*;
 use crate::check::check;
@@ -151,6 +152,40 @@ fn the_initiator_is_kept_until_the_upload_completes() {
     let part = rig.put_part("k", upload, 1, &[5]);
     let Ok(Outcome::Version(record)) = rig.complete("k", upload, vec![part], 5) else { panic!() };
     assert_eq!(record.attributes.labels, [(Label::Acl, Bytes::from_static(b"acl"))]);
+}
+
+fn create_upload_if(rig: &mut Rig, label: Option<Bytes>) -> Result<UploadId, Rejection> {
+    let upload = rig.upload_id();
+    let mut create = create_upload("k", upload);
+    let Command::CreateUpload { attributes, .. } = &mut create else { panic!() };
+    attributes.set_label(Label::Condition, label);
+    rig.run(create).map(|_| upload)
+}
+
+#[test]
+fn the_condition_of_an_upload_is_evaluated_at_completion() {
+    let mut rig = Rig::with_bucket();
+    rig.run(Command::SetLevel { level: Level::V7 }).unwrap();
+    let [first, second] = [(); 2].map(|()| create_upload_if(&mut rig, WriteCondition::Absent.to_label()).unwrap());
+    let [first_part, second_part] = [first, second].map(|upload| rig.put_part("k", upload, 1, &[5]));
+    let Ok(Outcome::Version(record)) = rig.complete("k", first, vec![first_part], 5) else { panic!() };
+    assert_eq!(record.attributes.labels, []);
+
+    assert_eq!(rig.complete("k", second, vec![second_part], 5), Err(Rejection::PreconditionFailed));
+    assert!(matches!(state(&rig, "k", second), UploadState::Open(_)));
+    rig.delete("k").unwrap();
+    rig.complete("k", second, vec![second_part], 5).unwrap();
+    check(&rig.store);
+}
+
+#[test]
+fn the_condition_of_an_upload_needs_level_7_and_a_known_format() {
+    let mut rig = Rig::with_bucket();
+    rig.run(Command::SetLevel { level: Level::V6 }).unwrap();
+    assert!(create_upload_if(&mut rig, WriteCondition::Absent.to_label()).is_err());
+    rig.run(Command::SetLevel { level: Level::V7 }).unwrap();
+    assert_eq!(create_upload_if(&mut rig, Some(Bytes::from_static(&[2, 1]))), Err(Rejection::Invalid));
+    assert!(create_upload_if(&mut rig, Some(Bytes::from_static(&[1, 1]))).is_ok());
 }
 
 #[test]

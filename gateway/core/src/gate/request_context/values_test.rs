@@ -34,8 +34,11 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("s3:object-lock-legal-hold", &[LOCKS, "PutObjectLegalHold"]),
     ("s3:x-amz-copy-source", &["CopyObject UploadPartCopy"]),
     ("s3:x-amz-metadata-directive", &["CopyObject"]),
-    ("s3:if-match", &["PutObject CopyObject RenameObject CompleteMultipartUpload DeleteObject DeleteObjects"]),
-    ("s3:if-none-match", &["PutObject CopyObject RenameObject CompleteMultipartUpload"]),
+    (
+        "s3:if-match",
+        &["PutObject CopyObject RenameObject CreateMultipartUpload CompleteMultipartUpload DeleteObject DeleteObjects"],
+    ),
+    ("s3:if-none-match", &["PutObject CopyObject RenameObject CreateMultipartUpload CompleteMultipartUpload"]),
     ("aws:RequestTag/a", &["CreateBucket TagResource"]),
     ("aws:TagKeys", &["CreateBucket TagResource UntagResource"]),
     ("s3:VersionId", &["GetObject HeadObject GetObjectAttributes DeleteObject GetObjectAcl PutObjectAcl", OF_VERSIONS]),

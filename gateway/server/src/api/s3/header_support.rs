@@ -217,7 +217,14 @@ mod tests {
     #[test]
     fn an_operation_rejects_headers_that_it_would_ignore() {
         use cairn_gateway_protocol::operation::Operation as O;
-        let by_etag = &[O::PutObject, O::CopyObject, O::DeleteObject, O::CompleteMultipartUpload, O::RenameObject];
+        let by_etag = &[
+            O::PutObject,
+            O::CopyObject,
+            O::DeleteObject,
+            O::CreateMultipartUpload,
+            O::CompleteMultipartUpload,
+            O::RenameObject,
+        ];
         let copies = &[O::CopyObject, O::UploadPartCopy];
         let readers: &[(&str, bool, &[O])] = &[
             ("if-match", true, by_etag),

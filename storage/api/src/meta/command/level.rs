@@ -71,6 +71,7 @@ impl Label {
     /// The lowest cluster level at which the label may be sent or stored.
     pub fn level(self) -> Level {
         match self {
+            Self::Condition => Level::V7,
             Self::Lineage => Level::V5,
             Self::Replication => Level::V4,
             Self::Acl

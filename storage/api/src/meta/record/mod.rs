@@ -149,6 +149,9 @@ pub enum Label {
     Replication,
     /// The version's `lineage::Lineage`. It does not count toward [`MAX_LABELS_LEN`]. Needs cluster level 5.
     Lineage,
+    /// The `WriteCondition` that an upload was created with, which its completion must meet. Never set on a version.
+    /// Needs cluster level 7.
+    Condition,
 }
 
 /// The maximum total size of a version's labels, in bytes. The gateway defines their contents.

@@ -94,7 +94,7 @@ impl Applier<'_> {
         }
 
         record.attributes.labels.retain(|(label, _)| match label {
-            Label::Lock | Label::Replication | Label::Lineage => false,
+            Label::Lock | Label::Replication | Label::Lineage | Label::Condition => false,
             Label::Acl => !target.is_fork,
             Label::Tags | Label::Initiator | Label::Encryption | Label::StorageClass | Label::Annotations => true,
         });
