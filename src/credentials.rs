@@ -60,9 +60,12 @@ pub fn deprecated_keys_differ(root: Option<&RootCredentials>) -> bool {
 fn validate(access: Key, secret: Key) -> Result<Root> {
     ensure!((3..=128).contains(&access.value.len()), "{} must have 3 to 128 characters", access.variable);
     ensure!((8..=128).contains(&secret.value.len()), "{} must have 8 to 128 characters", secret.variable);
+    // Spaces and commas separate the parts of the `Authorization` header, and clients disagree on how to send other
+    // characters than ASCII in it.
     ensure!(
-        access.value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte)),
-        "{} may contain only letters, digits, '-', '_', '.' and '@'",
+        access.value.bytes().all(|byte| byte.is_ascii_graphic() && byte != b','),
+        "{} may contain only ASCII letters, digits and punctuation other than the comma, because a signed request \
+         cannot carry anything else; choose another name, and give it to the clients that use root's keys",
         access.variable
     );
     Ok(Root {
