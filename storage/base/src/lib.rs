@@ -25,3 +25,4 @@ pub mod supervisor;
 pub mod text_file;
 pub mod timer;
 pub mod types;
+pub mod x509;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_storage_base::text_file::TextFile;
+use cairn_storage_base::x509::VERSION_1_ADVICE;
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -14,6 +15,7 @@ use tokio_rustls::rustls::{Error, InconsistentKeys};
 use x509_parser::parse_x509_certificate;
 use x509_parser::time::ASN1Time;
 
+use super::version_1::Version1Certificate;
 use super::{TlsError, provider};
 
 /// Maximum size of a PEM file in bytes, far above that of any real chain or key.
@@ -34,6 +36,7 @@ pub struct Certificate {
     /// Start of the validity period, in seconds since the Unix epoch.
     pub(super) begins: u64,
     pub(super) expires: u64,
+    version_1: Option<Version1Certificate>,
 }
 
 impl Certificate {
@@ -53,7 +56,10 @@ impl Certificate {
         let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|error| bad_certificate(&error))?;
         let first = chain.first().ok_or_else(|| bad_certificate(&"the file contains no certificate in PEM format"))?;
-        ParsedCertificate::try_from(first).map_err(|error| bad_certificate(&error))?;
+        let version_1 = Version1Certificate::parse(first);
+        if version_1.is_none() {
+            ParsedCertificate::try_from(first).map_err(|error| bad_certificate(&error))?;
+        }
         let (begins, expires) =
             validity(first).ok_or_else(|| bad_certificate(&"cannot read the certificate's expiry time"))?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| match error {
@@ -62,21 +68,42 @@ impl Certificate {
             }
             error => bad_key(&error),
         })?;
-        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
+        let key = match &version_1 {
+            None => CertifiedKey::from_der(chain, key, &provider()),
+            Some(certificate) => certificate.with_key(chain, key),
+        };
+        let key = key.map_err(|error| match error {
             Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => bad_key(&format_args!(
                 "this private key is not the key of the certificate in {}",
                 files.certificate.display()
             )),
             error => bad_key(&error),
         })?;
-        Ok(Self { files: files.clone(), key: Arc::new(key), begins, expires })
+        Ok(Self { files: files.clone(), key: Arc::new(key), begins, expires, version_1 })
     }
 
-    /// Returns whether the subject alternative names cover `host`, a DNS name or an IP address.
+    /// Returns whether the subject alternative names cover `host`, a DNS name or an IP address. A version 1
+    /// certificate has none, so its common name counts instead.
     pub fn is_for(&self, host: &str) -> bool {
+        if let Some(certificate) = &self.version_1 {
+            return certificate.is_for(host);
+        }
         let Ok(host) = ServerName::try_from(host) else { return false };
         let parsed = self.key.end_entity_cert().and_then(ParsedCertificate::try_from);
         parsed.is_ok_and(|parsed| verify_server_name(&parsed, &host).is_ok())
+    }
+
+    /// Warns about files that can be served, but that the operator should change.
+    pub(super) fn log_warnings(&self) {
+        warn_if_key_is_exposed(&self.files.key);
+        if self.version_1.is_some() {
+            tracing::warn!(
+                certificate = %self.files.certificate.display(),
+                advice = VERSION_1_ADVICE,
+                "the TLS certificate has X.509 version 1: curl and the aws CLI accept it, but browsers, rclone and \
+                 Cairn's own commands refuse it"
+            );
+        }
     }
 
     /// Returns the start of the validity period, in seconds since the Unix epoch.
@@ -101,7 +128,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     Ok(pem.map_err(|error| TlsError::file(path, &error.problem))?.as_bytes().to_vec())
 }
 
-pub(super) fn warn_if_key_is_exposed(key: &Path) {
+fn warn_if_key_is_exposed(key: &Path) {
     let mode = std::fs::metadata(key).map_or(0, |metadata| metadata.permissions().mode());
     if mode & 0o004 != 0 {
         tracing::warn!(key = %key.display(), "the TLS private key is world-readable; restrict it with `chmod o-r`");

@@ -7,6 +7,7 @@ mod certificate;
 mod challenge;
 mod client;
 mod stream;
+mod version_1;
 
 use std::io;
 use std::net::SocketAddr;
@@ -297,8 +298,8 @@ impl Served {
     }
 
     fn show(&self) {
-        for Certificate { files, expires, .. } in &*self.certificates.read() {
-            certificate::warn_if_key_is_exposed(&files.key);
+        for certificate @ Certificate { files, expires, .. } in &*self.certificates.read() {
+            certificate.log_warnings();
             let name = files.certificate.display().to_string();
             metrics::gauge!("cairn_s3_tls_certificate_expiry_timestamp_seconds", "certificate" => name)
                 .set(*expires as f64);

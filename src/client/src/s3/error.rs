@@ -3,6 +3,7 @@
 use anyhow::{Error, Result, anyhow};
 use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ErrorMetadata, ProvideErrorMetadata, SdkError};
+use cairn_storage_base::x509::VERSION_1_ADVICE;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 
@@ -46,6 +47,8 @@ impl Store {
                 "no keys for {endpoint} ({cause}); set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL \
                  as the server printed them, or use --profile or `cairn alias set`"
             )
+        } else if says("UnsupportedCertVersion") {
+            format!("the certificate of {endpoint} has X.509 version 1, so {VERSION_1_ADVICE}")
         } else if says("invalid peer certificate") {
             format!("the certificate of {endpoint} is not trusted ({cause}); pass its CA with `--ca FILE`")
         } else if says("InvalidContentType") {

@@ -14,6 +14,7 @@ use anyhow::{Context, Error, Result, anyhow, ensure};
 use bytes::Bytes;
 use cairn_gateway_admin_types::call::{self, Call};
 use cairn_gateway_remote::{ErrorResponse, RawRequest, Store};
+use cairn_storage_base::x509::VERSION_1_ADVICE;
 use clap::Args;
 use futures::future::BoxFuture;
 use http::StatusCode;
@@ -348,6 +349,8 @@ fn explain_transport_error(error: reqwest::Error, address: &str, within: Duratio
         format!("cannot reach {address}: no connection within {}", humantime::format_duration(CONNECT_TIMEOUT))
     } else if error.is_timeout() {
         format!("{address} did not respond within {within} (raise `--timeout` to wait longer)")
+    } else if cause.contains("UnsupportedCertVersion") {
+        format!("the certificate of {address} has X.509 version 1, so {VERSION_1_ADVICE}")
     } else if cause.contains("invalid peer certificate") {
         format!("the certificate of {address} is not trusted (pass its CA with `--ca FILE`)")
     } else if cause.contains("InvalidContentType") {

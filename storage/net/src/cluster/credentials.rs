@@ -13,13 +13,15 @@ use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::text_file::TextFile;
 use cairn_storage_base::types::{UnixMillis, now_ms};
+use cairn_storage_base::x509::VERSION_1_ADVICE;
 use parking_lot::Mutex;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::x509::X509Version;
 use zeroize::Zeroizing;
 
 use crate::wire::auth::WINDOW_MS;
-use crate::wire::tls::{Authority, Tls, VALID_MS};
+use crate::wire::tls::{Authority, MEMBER_NAME, Tls, VALID_MS};
 
 /// A certificate is reissued when its issue time differs from now by more than this, in milliseconds.
 const RENEW_MS: u64 = 10 * 60 * 1000;
@@ -136,12 +138,20 @@ impl CertificateFiles {
         // The parser's error may quote the file.
         let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?);
         let key = key.map_err(|_| unusable(&self.key, "it contains no PEM private key"))?;
+        if chain.first().is_some_and(|own| is_version_1(own)) {
+            let advice = VERSION_1_ADVICE.replace("HOST", MEMBER_NAME);
+            return Err(unusable(&self.certificate, format_args!("it has X.509 version 1, so {advice}")));
+        }
         let parsed = chain.iter().filter_map(|certificate| x509_parser::parse_x509_certificate(certificate).ok());
         let expires = parsed.map(|(_, certificate)| certificate.validity().not_after.timestamp()).min();
         let tls = Tls::new(authorities, chain, key, now_ms()).map_err(|error| unusable(&self.certificate, error))?;
         metrics::gauge!("cairn_rpc_certificate_expiry_timestamp_seconds").set(expires.unwrap_or(0) as f64);
         Ok((tls, blake3::Hasher::new().update(&ca).update(&own).finalize()))
     }
+}
+
+fn is_version_1(certificate: &[u8]) -> bool {
+    x509_parser::parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.version() == X509Version::V1)
 }
 
 fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, StartError> {
