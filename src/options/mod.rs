@@ -346,7 +346,8 @@ pub struct SettingArgs {
     ///
     /// Anonymous requests are limited per address. Paths under `/_cairn/` are not counted.
     ///
-    /// A burst may be twice the limit. Further requests get `SlowDown` with `Retry-After`.
+    /// A burst may be twice the limit. Further requests get `SlowDown` with the time to wait. The retries of AWS SDKs go
+    /// first: they may borrow from the next four seconds.
     #[arg(long, env = "CAIRN_REQUESTS_PER_KEY", value_name = "N", help_heading = section::LIMITS)]
     pub requests_per_key: Option<u32>,
 

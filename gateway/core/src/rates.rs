@@ -9,6 +9,11 @@ use parking_lot::Mutex;
 /// The allowed burst: as many requests may arrive at once as the rate allows in this time.
 const BURST: Duration = Duration::from_secs(2);
 
+/// How much longer the burst may be for retries. A client that has waited as it was told would otherwise lose its turn to
+/// new requests, and current AWS SDKs give up after two retries. They wait for at most five seconds, including up to one
+/// by which the delay is rounded up.
+const RETRY_ALLOWANCE: Duration = Duration::from_secs(4);
+
 /// Maximum number of access keys and addresses tracked. When all entries are in use, new access keys share one limit,
 /// and new addresses share another.
 const MAX_HOLDERS: usize = 64 << 10;
@@ -58,18 +63,34 @@ impl Rates {
     /// # Errors
     /// If the limit is exceeded, returns the time until the next request is allowed. The request is not counted.
     pub fn take(&self, now: Instant, holder: impl FnOnce() -> Holder) -> Result<(), Duration> {
+        self.take_with_allowance(now, holder, Duration::ZERO)
+    }
+
+    /// Counts a repeated request, which may exceed the burst. Later requests make up for that, so the rate still holds.
+    ///
+    /// # Errors
+    /// As for [`Self::take`].
+    pub fn take_for_retry(&self, now: Instant, holder: impl FnOnce() -> Holder) -> Result<(), Duration> {
+        self.take_with_allowance(now, holder, RETRY_ALLOWANCE)
+    }
+
+    fn take_with_allowance(
+        &self,
+        now: Instant,
+        holder: impl FnOnce() -> Holder,
+        allowance: Duration,
+    ) -> Result<(), Duration> {
         let Some(interval) = self.interval else { return Ok(()) };
         let mut busy = self.busy.lock();
         let holder = busy.known(holder(), now);
         let until = busy.until.entry(holder).or_insert(now);
         let next = (*until).max(now) + interval;
-        match next.saturating_duration_since(now + self.burst.max(interval)) {
-            Duration::ZERO => {
-                *until = next;
-                Ok(())
-            }
-            wait => Err(wait),
+        let wait = next.saturating_duration_since(now + self.burst.max(interval));
+        if wait > allowance {
+            return Err(wait);
         }
+        *until = next;
+        Ok(())
     }
 }
 
@@ -119,6 +140,16 @@ mod tests {
         let slow = Rates::every(Duration::from_secs(6), 10);
         assert_eq!(count_allowed(&slow, now, &key("a"), 100), 10);
         assert_eq!(count_allowed(&slow, now + Duration::from_secs(60), &key("a"), 100), 10);
+    }
+
+    #[test]
+    fn retries_get_a_longer_burst_but_no_higher_rate() {
+        let (rates, start) = (Rates::new(10), Instant::now());
+        let retries_allowed = |now| (0..100).filter(|_| rates.take_for_retry(now, || key("a")).is_ok()).count();
+        assert_eq!(count_allowed(&rates, start, &key("a"), 100), 20);
+        assert_eq!(retries_allowed(start), 40);
+        assert_eq!(rates.take(start, || key("a")), Err(Duration::from_millis(4_100)));
+        assert_eq!(retries_allowed(start + Duration::from_secs(1)), 10);
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub mod middleware;
 pub mod options;
 mod pace;
 mod ready;
+mod retry;
 pub mod server;
 mod socket;
 mod state;

@@ -13,11 +13,12 @@ use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Operation;
 use cairn_gateway_protocol::xml;
 use cairn_storage_base::request_context::current_id;
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{Method, StatusCode};
 
 use super::around::Inner;
 use crate::api::s3::compatibility;
 use crate::exchange::Exchange;
+use crate::retry;
 
 /// In-memory response bodies up to this many bytes count as connection overhead, not against the memory budget for
 /// responses.
@@ -81,10 +82,7 @@ fn complete(exchange: &Exchange, reply: Reply, is_head: bool) -> Response {
     if exchange.facts().is_discovery {
         compatibility::name_region(&exchange.server.rules, response.headers_mut());
     }
-    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
-        // Only a rate limit knows when a retry will succeed. Otherwise clients back off from one second.
-        response.headers_mut().entry(header::RETRY_AFTER).or_insert(HeaderValue::from_static("1"));
-    }
+    retry::add_delay_headers(&mut response);
     if is_head {
         *response.body_mut() = Body::empty();
     }

@@ -149,7 +149,10 @@ pub(crate) async fn is_refused(stream: &mut (impl AsyncRead + Unpin), status: &s
     assert!(body.contains(&format!("<Code>{code}</Code>")), "{answer}");
     assert!(body.contains(&format!("<RequestId>{id}</RequestId>")), "{answer}");
     assert!(head.contains("Content-Type: application/xml"), "{answer}");
-    assert!(code != "SlowDown" || head.contains("Retry-After: "), "{answer}");
+    assert!(
+        code != "SlowDown" || head.contains("Retry-After: 1") && head.contains("x-amz-retry-after: 1000"),
+        "{answer}"
+    );
 }
 
 fn with_headers(count: usize) -> Vec<u8> {

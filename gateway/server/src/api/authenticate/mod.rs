@@ -29,6 +29,7 @@ use cairn_storage_base::types::now_ms;
 use http::{HeaderMap, HeaderName, HeaderValue, header, request};
 
 use super::incoming::Incoming;
+use crate::retry;
 use crate::state::ServerState;
 
 const TOKEN: &str = "x-amz-security-token";
@@ -172,7 +173,11 @@ pub(super) fn count(
         // An access key can create any number of temporary sessions, so they all share that key's limit.
         None => Holder::Key(caller.session().map_or(access_key, |session| &session.by).to_owned()),
     };
-    server.gateway.rates().take(Instant::now(), holder).map_err(|wait| {
+    let counted = match retry::is_retry(&head.headers) {
+        true => server.gateway.rates().take_for_retry(Instant::now(), holder),
+        false => server.gateway.rates().take(Instant::now(), holder),
+    };
+    counted.map_err(|wait| {
         let seconds = HeaderValue::from(wait.as_secs() + 1);
         S3Error::new(Code::SlowDown).header(header::RETRY_AFTER, seconds)
     })
