@@ -2,13 +2,16 @@
 //!
 //! Two changes are undone, because they do not alter a request's meaning: the removal of `Expect: 100-continue`, and
 //! the addition of the scheme's default port to `Host`. Every signed header is still verified.
+//!
+//! A replaced `Accept-Encoding` is recognized, but refused, because such a proxy may also recode the object that the
+//! client downloads. HEAD is the exception: its response has no body, neither to recode nor to explain the refusal in.
 
 use cairn_gateway_core::settings::Settings;
 use cairn_gateway_protocol::auth::{AuthError, Payload};
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::origin::{Origin, Peer};
-use http::header::{EXPECT, HOST};
-use http::{HeaderMap, HeaderValue, Version, request};
+use http::header::{ACCEPT_ENCODING, EXPECT, HOST};
+use http::{HeaderMap, HeaderValue, Method, Version, request};
 
 /// Headers that proxies add. Any client can send them, so they affect only the text of an error.
 const ADDED: &[&str] = &["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
@@ -16,7 +19,10 @@ const ADDED: &[&str] = &["forwarded", "via", "x-forwarded-for", "x-forwarded-hos
 /// Headers besides `Host` that some clients sign and some proxies rewrite.
 const REWRITTEN: &[&str] = &["accept-encoding", "connection", "user-agent"];
 
-/// Calls `verify` with each set of headers that the client may have signed, at most three times.
+/// The values of `Accept-Encoding` that rclone and the AWS SDK for Go sign.
+const SIGNED_ENCODINGS: [&str; 2] = ["identity", "gzip"];
+
+/// Calls `verify` with each set of headers that the client may have signed, at most eleven times.
 ///
 /// # Errors
 /// `error`, which is about the request as received, with the name of the header that probably changed.
@@ -32,8 +38,17 @@ pub(super) fn retry(
     let Some(signed) = mismatch.signed_headers() else { return Err(error.into()) };
     let (peer, trusted) = (head.extensions.get::<Peer>(), &settings.trusted_proxies);
     let is_secure = peer.is_some_and(|peer| Origin::of(*peer, &head.headers, trusted).secure);
-    if let Some(payload) = candidates(&head.headers, &signed, is_secure).iter().find_map(verify) {
+    let mut candidates = candidates(&head.headers, &signed, is_secure);
+    if let Some(payload) = candidates.iter().find_map(&verify) {
         return Ok(payload);
+    }
+    if signed.contains(&"accept-encoding") {
+        candidates.push(head.headers.clone());
+        match find_signed_encoding(candidates, verify) {
+            Some((_, payload)) if head.method == Method::HEAD => return Ok(payload),
+            Some((encoding, _)) => return Err(replaced_encoding(error, encoding, &head.headers)),
+            None => {}
+        }
     }
     // With its default settings, nginx adds no header, but uses HTTP/1.0.
     let is_proxied = head.version == Version::HTTP_10
@@ -60,6 +75,32 @@ fn candidates(received: &HeaderMap, signed: &[&str], is_secure: bool) -> Vec<Hea
         }
     }
     candidates
+}
+
+/// Returns the `Accept-Encoding` with which one of the `candidates` verifies.
+fn find_signed_encoding(
+    candidates: Vec<HeaderMap>,
+    verify: impl Fn(&HeaderMap) -> Option<Payload>,
+) -> Option<(&'static str, Payload)> {
+    candidates.into_iter().find_map(|mut headers| {
+        SIGNED_ENCODINGS.into_iter().find_map(|encoding| {
+            if text(&headers, "accept-encoding") == Some(encoding) {
+                return None;
+            }
+            headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(encoding));
+            Some((encoding, verify(&headers)?))
+        })
+    })
+}
+
+fn replaced_encoding(error: AuthError, signed: &str, received: &HeaderMap) -> S3Error {
+    let change =
+        text(received, "accept-encoding").map_or_else(|| "removed".to_owned(), |value| format!("changed to {value}"));
+    let message = format!(
+        "The key is right, but the signed header Accept-Encoding: {signed} was {change} on the way. Make the proxy \
+         forward it unchanged, or keep the client from signing it (rclone: --s3-sign-accept-encoding=false)."
+    );
+    S3Error { message: Some(message), ..error.into() }
 }
 
 /// Names the signed header that probably changed in transit. Returns `None` if nothing suggests such a change.
