@@ -152,6 +152,70 @@ def test_a_canned_acl_is_ignored_and_makes_nothing_public(lenient):
     assert anonymous("honoured") == {200}
 
 
+def make_public(s3, bucket):
+    allow = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+
+
+def disposition_of(url, method="GET", **overrides):
+    """The `Content-Disposition` of a download with these `response-*` parameters, or else its status."""
+    parameters = {f"response-{name.replace('_', '-')}": value for name, value in overrides.items()}
+    response = requests.request(method, url, params=parameters, timeout=30)
+    return response.headers["Content-Disposition"].encode("latin-1").decode() if response.ok else response.status_code
+
+
+def test_a_public_link_names_its_download_but_never_displays_an_attachment(lenient):
+    s3, bucket = lenient.client(), unique("links")
+    s3.create_bucket(Bucket=bucket)
+    make_public(s3, bucket)
+    s3.put_object(Bucket=bucket, Key="plain", Body=b"text", ContentType="text/plain")
+    s3.put_object(Bucket=bucket, Key="page", Body=b"<p>", ContentType="text/html", ContentDisposition="attachment")
+    plain, page = (f"{lenient.url}/{bucket}/{key}" for key in ("plain", "page"))
+    named = 'attachment; filename="отчёт 日本.txt"'
+    for method in ("GET", "HEAD"):
+        for url in (plain, page):
+            assert disposition_of(url, method, content_disposition=named) == named
+        assert disposition_of(plain, method, content_disposition="inline") == "inline"
+        for displayed in ("inline", "", "filename=a.html"):
+            assert disposition_of(page, method, content_disposition=displayed) == 400
+        for other in ("content_type", "content_encoding", "content_language", "cache_control", "expires"):
+            assert disposition_of(plain, method, content_disposition=named, **{other: "text/html"}) == 400
+    assert disposition_of(plain, content_disposition="attachment; filename=日\r\nSet-Cookie: a=b") == 400
+    for value in (named, "inline"):
+        arguments = {"Bucket": bucket, "Key": "page", "ResponseContentDisposition": value}
+        assert disposition_of(s3.generate_presigned_url("get_object", arguments)) == value
+
+
+def test_without_the_setting_overrides_follow_s3(service, s3, bucket):
+    s3.delete_public_access_block(Bucket=bucket)
+    make_public(s3, bucket)
+    s3.put_object(Bucket=bucket, Key="key", Body=b"text", ContentDisposition="inline")
+    assert disposition_of(f"{service.url}/{bucket}/key") == "inline"
+    assert disposition_of(f"{service.url}/{bucket}/key", content_disposition="attachment") == 400
+    with error("InvalidArgument", 400):
+        s3.get_object(Bucket=bucket, Key="key", ResponseContentDisposition="attachment; filename=日本")
+
+
+def checksums_of_completion(s3, bucket, **algorithm):
+    """The checksum elements in the result of a completion, and in that of its repetition."""
+    upload = {"Bucket": bucket, "Key": "parts"}
+    upload["UploadId"] = s3.create_multipart_upload(**upload, **algorithm)["UploadId"]
+    stored = s3.upload_part(**upload, PartNumber=1, Body=b"part", **algorithm)
+    listed = ["ETag", *(f"Checksum{name}" for name in algorithm.values())]
+    parts = {"Parts": [{"PartNumber": 1} | {name: stored[name] for name in listed}]}
+    results = [s3.complete_multipart_upload(**upload, MultipartUpload=parts) for _ in range(2)]
+    return [sorted(name for name in result if name.startswith("Checksum")) for result in results]
+
+
+def test_a_completion_omits_a_checksum_that_the_client_did_not_ask_for(lenient, service, bucket):
+    default = ["ChecksumCRC64NVME", "ChecksumType"]
+    as_s3, as_minio = (each.client(request_checksum_calculation="when_required") for each in (service, lenient))
+    assert checksums_of_completion(as_s3, bucket) == [default, default]
+    assert checksums_of_completion(as_minio, "media") == [[], []]
+    assert "ChecksumCRC64NVME" in as_minio.head_object(Bucket="media", Key="parts", ChecksumMode="ENABLED")
+    assert checksums_of_completion(as_minio, "media", ChecksumAlgorithm="CRC64NVME") == [default, default]
+
+
 def test_without_the_setting_the_refusals_and_the_log_name_it(service, s3, bucket):
     assert ADVICE in preflight(f"{service.url}/{bucket}/key").text
     with error("AccessControlListNotSupported", 400) as put:

@@ -1,13 +1,17 @@
 """Requests whose host or signed headers depend on a proxy or on the name of the endpoint."""
 
+import os
+
 import pytest
 import requests
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from conftest import REGION, Keys, Service, free_port
+from pages import program
 from server_process import ROOT, servers
 from test_admin import nginx
+from tools import run
 from wire import Request, send
 
 EXPECT = {"Expect": "100-continue"}
@@ -33,11 +37,12 @@ def put(url, keys, signed, changed=None):
 
 @pytest.fixture(scope="module")
 def proxies(service, tmp_path_factory):
-    """The URLs of nginx servers, by what they do to the Host header."""
+    """The URLs of nginx servers, by what they do to the Host header, and one that replaces Accept-Encoding."""
     settings = {
         "keeps": "proxy_set_header Host $http_host;",
         "adds a port": "proxy_set_header Host $host:80;",
         "replaces": "proxy_http_version 1.0;",
+        "recodes": "proxy_http_version 1.1; proxy_set_header Host $http_host; proxy_set_header Accept-Encoding br;",
     }
     ports = {name: free_port() for name in settings}
     blocks = [
@@ -92,6 +97,36 @@ def test_a_mismatch_behind_a_proxy_names_the_likely_header(proxies, service, use
     changed = {"Accept-Encoding": "gzip", "Via": "1.1 cache"}
     assert "signed header accept-encoding" in put(service.url + path, user, {"Accept-Encoding": "br"}, changed).text
     assert "signing method.</Message>" in put(service.url + path, Keys(user.access_key, "wrong"), {}).text
+
+
+def test_a_replaced_accept_encoding_is_named_and_only_a_head_passes(service, user, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="key", Body=b"stored")
+    url = f"{service.url}/{bucket}/key"
+    for signed, received, change in [("identity", "gzip, br", "changed to gzip, br"), ("gzip", "br", "changed to br")]:
+        refusal = put(url, user, EXPECT | {"Accept-Encoding": signed}, {"Accept-Encoding": received, "Expect": None})
+        assert refusal.status_code == 403
+        assert f"The key is right, but the signed header Accept-Encoding: {signed} was {change} on" in refusal.text
+    assert s3.get_object(Bucket=bucket, Key="key")["Body"].read() == b"stored"
+    for secret_key, status in [(user.secret_key, 200), ("wrong", 403)]:
+        request = AWSRequest("HEAD", url, {"Accept-Encoding": "identity"})
+        SignEveryHeader(Credentials(user.access_key, secret_key), "s3", REGION).add_auth(request)
+        headers = dict(request.headers) | {"Accept-Encoding": "gzip"}
+        assert requests.head(url, headers=headers, timeout=30).status_code == status
+
+
+@pytest.mark.needs("rclone")
+@pytest.mark.parametrize("release", ["installed", pytest.param("recent", marks=pytest.mark.full)])
+def test_rclone_prints_the_name_of_a_replaced_accept_encoding(proxies, user, s3, bucket, tmp_path, release):
+    s3.put_object(Bucket=bucket, Key="key", Body=b"content")
+    rclone = "rclone" if release == "installed" else program("rclone", "rclone/bin")
+    options = ["--s3-provider=Other", f"--s3-endpoint={proxies['recodes']}", f"--s3-region={REGION}", "--retries=1"]
+    options += [f"--s3-access-key-id={user.access_key}", f"--s3-secret-access-key={user.secret_key}"]
+    environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path)}
+    download = [rclone, "copyto", f":s3:{bucket}/key", tmp_path / "file", "--low-level-retries=1", *options]
+    assert "the signed header Accept-Encoding" in run(*download, env=environment, ok=False).stderr
+    if release == "recent":
+        run(*download, "--s3-sign-accept-encoding=false", env=environment)
+        assert (tmp_path / "file").read_bytes() == b"content"
 
 
 def at_host(service, host, method, target, **headers):
