@@ -105,6 +105,15 @@ impl Mismatch {
         // A canonical request ends with this list and the hash of the body.
         Some(self.canonical_request.as_ref()?.rsplit('\n').nth(1)?.split(';').collect())
     }
+
+    /// Returns the names of the signed headers for which the request has no value.
+    pub fn headers_without_value(&self) -> impl Iterator<Item = &str> {
+        // The headers follow the method, the path and the query, and end with an empty line.
+        let lines = self.canonical_request.iter().flat_map(|request| request.split('\n')).skip(3);
+        lines
+            .take_while(|line| !line.is_empty())
+            .filter_map(|line| line.strip_suffix(':').filter(|name| !name.contains(':')))
+    }
 }
 
 fn place_code(place: Place) -> Code {

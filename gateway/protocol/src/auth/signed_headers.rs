@@ -1,8 +1,12 @@
 //! Validates the `SignedHeaders` of a Signature Version 4 request.
 
-use http::{HeaderMap, HeaderName};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::error::{AuthError, Place};
+use crate::checksum;
 
 /// Checks that all headers that affect the request's meaning are signed: the host, and every `x-amz-*` and replica
 /// header present. Returns the list in lower case.
@@ -48,4 +52,24 @@ pub(super) fn check_signed_headers(
     }
     missing.sort_unstable();
     Err(AuthError::HeadersNotSigned(missing.join(", ")))
+}
+
+/// Returns the headers of a presigned request as they were signed. Version 2 of the AWS SDK for JavaScript lists
+/// `x-amz-*` headers in `list`, but moves their values into the query, from which `parameters` were read.
+///
+/// A listed checksum must still be sent as a header, because one in the query is not compared with the body.
+pub(super) fn with_listed_parameters<'a>(
+    list: &str,
+    headers: &'a HeaderMap,
+    parameters: &[(HeaderName, HeaderValue)],
+) -> Result<Cow<'a, HeaderMap>, AuthError> {
+    let list = list.to_ascii_lowercase();
+    let listed: BTreeSet<&str> = list.split(';').collect();
+    let mut headers = Cow::Borrowed(headers);
+    for (name, value) in parameters {
+        if listed.contains(name.as_str()) && !headers.contains_key(name) && !checksum::is_header(name.as_str()) {
+            headers.to_mut().try_insert(name, value.clone()).map_err(|_| AuthError::BadHeader(name.to_string()))?;
+        }
+    }
+    Ok(headers)
 }

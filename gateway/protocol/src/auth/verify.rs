@@ -13,7 +13,7 @@ use super::chunked::{Chain, ChunkedPayload};
 use super::date::{self, Timestamp};
 use super::error::{AuthError, CREDENTIAL_PREFIX, Mismatch, Place};
 use super::signature::{self, ALGORITHM, EMPTY_SHA256, Hex, KeyCache, Scope, TERMINATOR};
-use super::signed_headers::check_signed_headers;
+use super::signed_headers::{check_signed_headers, with_listed_parameters};
 use super::{Payload, RequestHead, Rules, query, version2};
 
 /// Maximum difference between a request's time and the server's, in either direction.
@@ -238,6 +238,8 @@ fn parse_query(head: &RequestHead, rules: &Rules, now_ms: u64) -> Result<SignedR
     if now_ms > expires_at_ms {
         return Err(AuthError::Expired { expires_seconds: Some(expires_seconds), expires_at_ms, now_ms });
     }
+    let headers = with_listed_parameters(&signed_headers, head.headers, &presigned.headers)?;
+    let head = &RequestHead { headers: &headers, ..*head };
     let body_hash = match (&presigned.content_sha256, head.headers.get(CONTENT_SHA256), &rules.assumed_body_hash) {
         (Some(value), ..) if !value.is_empty() => value,
         (_, Some(value), _) if !value.is_empty() => text(value)?,

@@ -122,6 +122,13 @@ pub(super) async fn authenticate(
             None => drop(head.headers.insert(name, value.clone())),
         }
     }
+    // Version 2 of the AWS SDK for JavaScript presigns an upload's type this way. A header takes precedence.
+    if claim.place() == Place::Query
+        && !claim.is_version2()
+        && let Some(content_type) = target.query.get("Content-Type").and_then(|text| HeaderValue::from_str(text).ok())
+    {
+        head.headers.entry(header::CONTENT_TYPE).or_insert(content_type);
+    }
     reject_duplicate_headers(&head.headers)?;
     let signature = SignatureFacts {
         kind: if claim.place() == Place::Query { "REST-QUERY-STRING" } else { "REST-HEADER" },

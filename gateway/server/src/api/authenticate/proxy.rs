@@ -7,7 +7,7 @@
 //! client downloads. HEAD is the exception: its response has no body, neither to recode nor to explain the refusal in.
 
 use cairn_gateway_core::settings::Settings;
-use cairn_gateway_protocol::auth::{AuthError, Payload};
+use cairn_gateway_protocol::auth::{AuthError, Mismatch, Payload};
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::origin::{Origin, Peer};
 use http::header::{ACCEPT_ENCODING, EXPECT, HOST};
@@ -54,7 +54,7 @@ pub(super) fn retry(
     let is_proxied = head.version == Version::HTTP_10
         || ADDED.iter().any(|name| head.headers.contains_key(*name))
         || peer.is_some_and(|peer| trusted.iter().any(|network| network.contains(peer.address.to_canonical())));
-    let hint = hint(&head.headers, &signed, is_proxied);
+    let hint = hint(&head.headers, mismatch, &signed, is_proxied);
     let mut error = S3Error::from(error);
     if let Some(hint) = hint {
         error.message = Some(format!("{} {hint}", error.message()));
@@ -104,8 +104,9 @@ fn replaced_encoding(error: AuthError, signed: &str, received: &HeaderMap) -> S3
 }
 
 /// Names the signed header that probably changed in transit. Returns `None` if nothing suggests such a change.
-fn hint(headers: &HeaderMap, signed: &[&str], is_proxied: bool) -> Option<String> {
-    if let Some(name) = signed.iter().find(|name| **name != "expect" && !headers.contains_key(**name)) {
+fn hint(headers: &HeaderMap, mismatch: &Mismatch, signed: &[&str], is_proxied: bool) -> Option<String> {
+    if let Some(name) = mismatch.headers_without_value().find(|name| *name != "expect" && !headers.contains_key(*name))
+    {
         let remedy = if name.contains(['_', '.']) { " (nginx: ignore_invalid_headers off)" } else { "" };
         return Some(format!(
             "The signed header {name} is missing: the client must send it, and a proxy must forward it{remedy}."
