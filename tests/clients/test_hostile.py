@@ -88,7 +88,7 @@ BOMBS = {
     "depth": "<ROOT>" + "<a>" * 5_000 + "</a>" * 5_000 + "</ROOT>",
     "attributes": "<ROOT " + " ".join(f'a{n}="1"' for n in range(5_000)) + "/>",
     "no end": "<ROOT><a",
-    "another encoding": '<?xml version="1.0" encoding="UTF-16"?><ROOT/>',
+    "another encoding": '<?xml version="1.0" encoding="UTF-16"?><ROOT><!-- ä --></ROOT>',
 }
 
 

@@ -111,7 +111,7 @@ pub fn from_element(text: &str) -> Option<ChecksumAlgorithm> {
 /// # Errors
 /// `InvalidRequest` for an unknown algorithm.
 pub fn wanted(headers: &HeaderMap) -> Result<Option<ChecksumAlgorithm>, S3Error> {
-    let Some(value) = headers.get(ALGORITHM) else { return Ok(None) };
+    let Some(value) = headers.get(ALGORITHM).filter(|value| !value.is_empty()) else { return Ok(None) };
     let message = "Checksum algorithm provided is unsupported. Please try again with any of the valid types: [CRC32, \
                    CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512, XXHASH128, XXHASH3, XXHASH64]";
     let algorithm = value.to_str().ok().and_then(from_name);
@@ -207,7 +207,7 @@ impl RequestedChecksum {
             }
         }
         for header in [SDK_ALGORITHM, ALGORITHM] {
-            let Some(value) = headers.get(&header) else { continue };
+            let Some(value) = headers.get(&header).filter(|value| !value.is_empty()) else { continue };
             let algorithm = value.to_str().ok().and_then(from_name);
             match (algorithm, asked.algorithm) {
                 (Some(named), None) => asked.algorithm = Some(named),

@@ -22,10 +22,10 @@ impl Params {
 /// Maximum entries per page of a listing.
 pub const MAX_KEYS: u32 = 1_000;
 
-/// Parses `max-keys` or a similar parameter. The value defaults to 1,000 and is capped at 1,000. Fails with
+/// Parses `max-keys` or a similar parameter. An absent or empty value means 1,000, which is also the cap. Fails with
 /// `InvalidArgument` if it is negative or not an integer.
 pub fn max_entries(query: &Params, name: &'static str) -> Result<u32, S3Error> {
-    let Some(text) = query.get(name) else {
+    let Some(text) = query.get(name).filter(|text| !text.is_empty()) else {
         return Ok(MAX_KEYS);
     };
     match text.parse::<i32>().map(u32::try_from) {
@@ -41,12 +41,14 @@ fn invalid_parameter(name: &str, value: &str, problem: String) -> S3Error {
     S3Error::with(Code::InvalidArgument, problem).detail("ArgumentName", name).detail("ArgumentValue", value)
 }
 
-/// Returns whether the header `name`, which directs what a copy does with `what`, is `other` rather than `COPY`.
+/// Returns whether the header `name`, which directs what a copy does with `what`, is `other` rather than `COPY`, the
+/// default for an absent or empty header.
 ///
 /// # Errors
 /// `InvalidArgument` for any other value.
 pub fn has_directive(headers: &http::HeaderMap, name: &str, what: &str, other: &str) -> Result<bool, S3Error> {
-    match headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes())).filter(|value| value != "COPY") {
+    let value = headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
+    match value.filter(|value| !value.is_empty() && value != "COPY") {
         Some(value) if value != other => Err(invalid_parameter(name, &value, format!("Unknown {what} directive."))),
         value => Ok(value.is_some()),
     }

@@ -84,7 +84,7 @@ pub fn non_empty(query: &Params, name: &str) -> Option<String> {
 pub fn encoding(query: &Params) -> Result<Encoding, S3Error> {
     match query.get("encoding-type") {
         None | Some("") => Ok(Encoding::Plain),
-        Some("url") => Ok(Encoding::Url),
+        Some(text) if text.eq_ignore_ascii_case("url") => Ok(Encoding::Url),
         Some(other) => Err(S3Error::with(Code::InvalidArgument, "Invalid Encoding Method specified in Request")
             .detail("ArgumentName", "encoding-type")
             .detail("ArgumentValue", other)),

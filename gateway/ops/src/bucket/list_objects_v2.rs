@@ -51,7 +51,8 @@ fn start(query: &Params, params: &ListParams) -> Result<ListFrom, S3Error> {
 
 fn fetch_owner(query: &Params) -> Result<bool, S3Error> {
     match query.get("fetch-owner") {
-        None | Some("") => Ok(false),
+        None | Some("" | "0") => Ok(false),
+        Some("1") => Ok(true),
         Some(text) if text.eq_ignore_ascii_case("true") => Ok(true),
         Some(text) if text.eq_ignore_ascii_case("false") => Ok(false),
         Some(other) => Err(S3Error::with(Code::InvalidArgument, "Argument fetch-owner must be true or false")

@@ -28,13 +28,13 @@ fn code(query: &str) -> Code {
 fn parameters_have_their_defaults_and_bounds() {
     let plain = ListParams { prefix: String::new(), delimiter: None, max_keys: 1_000, encoding: Encoding::Plain };
     assert_eq!(params(""), plain);
-    assert_eq!(params("delimiter=&prefix=&allow-unordered=true"), plain);
+    assert_eq!(params("delimiter=&prefix=&max-keys=&allow-unordered=true"), plain);
     assert_eq!(params("max-keys=0").max_keys, 0);
     assert_eq!(params("max-keys=7").max_keys, 7);
     assert_eq!(params("max-keys=1001").max_keys, 1_000);
     assert_eq!(params("max-keys=2147483647").max_keys, 1_000);
     assert_eq!(params("encoding-type=url").encoding, Encoding::Url);
-    for query in ["max-keys=x", "max-keys=-1", "max-keys=2147483648", "max-keys=", "encoding-type=base64"] {
+    for query in ["max-keys=x", "max-keys=-1", "max-keys=2147483648", "encoding-type=base64"] {
         assert_eq!(code(query), Code::InvalidArgument, "{query}");
     }
 }

@@ -16,7 +16,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         read_versioning(&document)?
     };
     match mfa_delete.as_deref() {
-        None | Some("Disabled") => {}
+        None | Some("" | "Disabled") => {}
         Some("Enabled") => {
             return Err(S3Error::with(Code::NotImplemented, "Cairn does not implement this yet: MfaDelete"));
         }

@@ -8,9 +8,10 @@ use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
-/// `Sun, 06 Nov 1994 08:49:37 GMT`: the preferred format.
-const IMF_FIXDATE: &[BorrowedFormatItem<'_>] =
-    format_description!("[weekday repr:short], [day] [month repr:short] [year] [hour]:[minute]:[second] GMT");
+/// `Sun, 06 Nov 1994 08:49:37 GMT`: the preferred format. Java's RFC 1123 formatter omits the day's leading zero.
+const IMF_FIXDATE: &[BorrowedFormatItem<'_>] = format_description!(
+    "[weekday repr:short], [day padding:none] [month repr:short] [year] [hour]:[minute]:[second] GMT"
+);
 
 /// `Sunday, 06-Nov-1994 08:49:37 GMT`: the obsolete RFC 850 format, with the year expanded to four digits.
 const RFC_850_WITH_CENTURY: &[BorrowedFormatItem<'_>] =

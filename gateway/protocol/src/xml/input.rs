@@ -50,12 +50,12 @@ impl DeleteRequest {
                         return Err(too_many("Object", MAX_DELETE_KEYS));
                     }
                     "Object" => request.objects.push(ObjectToDelete::read(reader)?),
-                    "Quiet" => once(&mut quiet, boolean(&reader.text()?)?)?,
+                    "Quiet" => once(&mut quiet, reader.text()?)?,
                     _ => reader.skip()?,
                 }
             }
             reader.end()?;
-            request.quiet = quiet.unwrap_or(false);
+            request.quiet = quiet.filter(|text| !text.is_empty()).map_or(Ok(false), |text| boolean(&text))?;
             if request.objects.is_empty() { Err(malformed()) } else { Ok(request) }
         })
     }
@@ -130,6 +130,8 @@ impl CompletedPart {
                 },
             }
         }
+        // Some clients write an element for every algorithm, and leave the unused ones empty.
+        checksums.retain(|(_, value)| !value.is_empty());
         match (number, etag) {
             (Some(number), Some(etag)) => Ok(Self { number, etag, checksums }),
             _ => Err(malformed()),
@@ -215,7 +217,7 @@ pub fn read_versioning(document: &[u8]) -> Result<(Option<String>, Option<String
         while let Some(name) = reader.child()? {
             match name.as_str() {
                 "Status" => once(&mut status, reader.text()?)?,
-                "MfaDelete" => once(&mut mfa_delete, reader.text()?)?,
+                "MfaDelete" | "MFADelete" => once(&mut mfa_delete, reader.text()?)?,
                 _ => return Err(malformed()),
             }
         }
@@ -231,6 +233,8 @@ pub fn once<T>(slot: &mut Option<T>, value: T) -> Result<(), S3Error> {
 
 fn boolean(text: &str) -> Result<bool, S3Error> {
     match trim(text) {
+        "1" => Ok(true),
+        "0" => Ok(false),
         text if text.eq_ignore_ascii_case("true") => Ok(true),
         text if text.eq_ignore_ascii_case("false") => Ok(false),
         _ => Err(malformed()),

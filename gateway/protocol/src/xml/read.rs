@@ -11,6 +11,14 @@ use crate::error::{Code, S3Error};
 /// How deep elements may be nested; S3's own inputs need four.
 pub const MAX_DEPTH: usize = 16;
 
+/// Root elements, and the names that the AWS SDK for JavaScript gave them up to version 3.30: those of their types.
+const ROOT_ALIASES: [(&str, &str); 4] = [
+    ("CompleteMultipartUpload", "CompletedMultipartUpload"),
+    ("LegalHold", "ObjectLockLegalHold"),
+    ("LifecycleConfiguration", "BucketLifecycleConfiguration"),
+    ("Retention", "ObjectLockRetention"),
+];
+
 /// Rejects a document nested more than `most` elements deep, for a limit stricter than [`MAX_DEPTH`]. Malformed input
 /// is left for the document's parser to reject.
 ///
@@ -40,6 +48,8 @@ fn too_deep(most: usize) -> S3Error {
 /// its text, or skips it.
 pub struct Reader<'a> {
     inner: quick_xml::Reader<&'a [u8]>,
+    /// Whether the whole document is ASCII.
+    is_ascii: bool,
     depth: usize,
     /// Whether any parser event has been read, after which an XML declaration is invalid.
     has_begun: bool,
@@ -55,10 +65,10 @@ impl<'a> Reader<'a> {
         Ok(Self { is_setting: true, ..Self::new(document, root)? })
     }
 
-    /// Enters the root element, which must have this name. Namespaces and prefixes are ignored, as S3 does.
+    /// Enters the root element, which must have this name or its alias. Namespaces and prefixes are ignored, as S3 does.
     pub fn new(document: &'a [u8], root: &str) -> Result<Self, S3Error> {
         match Self::begin(document)? {
-            (reader, name) if name == root => Ok(reader),
+            (reader, name) if name == root || ROOT_ALIASES.contains(&(root, &name)) => Ok(reader),
             _ => Err(malformed_because(format_args!("the root element must be {root}"))),
         }
     }
@@ -76,9 +86,18 @@ impl<'a> Reader<'a> {
         if !can_carry(text) {
             return Err(malformed_because("the body contains a character that XML does not allow"));
         }
+        // XML allows nothing before the declaration, but a shell's here-document often begins with white space.
+        let text = Some(text.trim_ascii_start()).filter(|rest| rest.starts_with("<?xml")).unwrap_or(text);
         let mut inner = quick_xml::Reader::from_str(text);
         inner.config_mut().expand_empty_elements = true;
-        let mut reader = Self { inner, depth: 0, has_begun: false, is_setting: false, position: Position::default() };
+        let mut reader = Self {
+            inner,
+            is_ascii: text.is_ascii(),
+            depth: 0,
+            has_begun: false,
+            is_setting: false,
+            position: Position::default(),
+        };
         let name = reader.child().and_then(|name| name.ok_or_else(malformed));
         let name = name.map_err(|error| reader.position.locate(error))?;
         Ok((reader, name))
@@ -100,7 +119,9 @@ impl<'a> Reader<'a> {
                 }
                 Event::Text(text) if trim(&text).is_empty() => {}
                 // Decoding with the wrong encoding would yield a different key.
-                Event::Decl(declaration) if declares_another_encoding(&declaration) => return Err(malformed()),
+                Event::Decl(declaration) if declares_another_encoding(&declaration, self.is_ascii) => {
+                    return Err(malformed());
+                }
                 Event::Comment(_) | Event::PI(_) | Event::Decl(_) => {}
                 _ => return Err(malformed()),
             }
@@ -196,8 +217,13 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn declares_another_encoding(declaration: &BytesDecl<'_>) -> bool {
-    let is_ours = |name: &str| ["utf-8", "utf8", "us-ascii"].iter().any(|ours| name.eq_ignore_ascii_case(ours));
+/// An ASCII document may also declare the default encoding of Java or .NET, which cannot change its meaning.
+fn declares_another_encoding(declaration: &BytesDecl<'_>, is_ascii: bool) -> bool {
+    let is_one_of = |name: &str, names: &[&str]| names.iter().any(|known| name.eq_ignore_ascii_case(known));
+    let is_ours = |name: &str| {
+        is_one_of(name, &["utf-8", "utf8", "us-ascii"])
+            || is_ascii && is_one_of(name, &["iso-8859-1", "utf-16", "windows-1252"])
+    };
     declaration.encoding().is_some_and(|name| !name.is_ok_and(|name| is_ours(&name)))
 }
 
@@ -279,7 +305,7 @@ mod tests {
             "<R><!--></R>",
             "<R><!---></R>",
             "<R><?xml version='1.0'?></R>",
-            " <?xml version='1.0'?><R/>",
+            "<!-- --><?xml version='1.0'?><R/>",
             "<?xml version='1.0'?><?xml version='1.0'?><R/>",
             "<?xml?><R/>",
             "<?xml encoding='UTF-8'?><R/>",
@@ -374,9 +400,12 @@ mod tests {
                 "{encoding}"
             );
         }
-        for encoding in ["ISO-8859-1", "UTF-16", "x"] {
-            assert!(is_malformed(&format!("<?xml version='1.0' encoding='{encoding}'?><R><A>a</A></R>")), "{encoding}");
+        let declared =
+            |encoding: &str, text: &str| format!("<?xml version='1.0' encoding='{encoding}'?><R><A>{text}</A></R>");
+        for encoding in ["ISO-8859-1", "UTF-16"] {
+            assert!(is_malformed(&declared(encoding, "ä")) && !is_malformed(&declared(encoding, "a")), "{encoding}");
         }
+        assert!(is_malformed(&declared("UTF-7", "a")));
         assert!(!is_malformed("<?xml version='1.0'?><R><A>a</A></R>"));
     }
 

@@ -97,6 +97,10 @@ pub fn check(row: &OperationSpec, headers: &HeaderMap) -> Result<(), S3Error> {
         if matches!(name, "authorization" | "host" | "user-agent" | "x-amz-content-sha256" | "x-amz-date") {
             continue;
         }
+        // Scripts often send the same headers with every request. These describe an object that is being written.
+        if matches!(name, "x-amz-acl" | "x-amz-tagging") && matches!(row.method, "GET" | "HEAD" | "DELETE") {
+            continue;
+        }
         if !reads(row, name) {
             // A read cannot choose the encryption, and S3 has a specific error for that.
             let is_choice = name.starts_with(ENCRYPTION) && matches!(row.method, "GET" | "HEAD");
@@ -280,8 +284,9 @@ mod tests {
             assert_eq!(check_header(name, value), Err(Code::NotImplemented), "{name}");
         }
         let headers = HeaderMap::from_iter([("x-amz-acl".parse().unwrap(), HeaderValue::from_static("private"))]);
-        let result = check(row(Operation::GetObject), &headers).map_err(|error| error.code);
-        assert_eq!(result, Err(Code::NotImplemented), "a read cannot set an ACL");
+        let result = |operation| check(row(operation), &headers).map_err(|error| error.code);
+        assert_eq!(result(Operation::PutObjectTagging), Err(Code::NotImplemented), "this write would not set the ACL");
+        assert_eq!(result(Operation::GetObject), Ok(()), "nobody expects a read to set an ACL");
         let headers = HeaderMap::from_iter([("x-amz-tagging".parse().unwrap(), HeaderValue::from_static("a=b"))]);
         let result = |operation| check(row(operation), &headers).map_err(|error| error.code);
         assert_eq!(result(Operation::UploadPart), Err(Code::NotImplemented), "tags are set when the upload is created");
