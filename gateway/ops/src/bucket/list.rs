@@ -64,7 +64,17 @@ impl ListParams {
 
     /// Writes the elements that echo the request parameters, except the markers.
     pub fn write_echo(&self, document: &mut Document) {
+        self.write_prefix(document);
+        self.write_options(document);
+    }
+
+    /// Echoes the prefix, which S3 writes before the markers.
+    pub(super) fn write_prefix(&self, document: &mut Document) {
         document.encoded("Prefix", &self.prefix, self.encoding);
+    }
+
+    /// Echoes the page size, the delimiter and the encoding, which S3 writes after the markers.
+    pub(super) fn write_options(&self, document: &mut Document) {
         document.display("MaxKeys", self.max_keys);
         if let Some(delimiter) = &self.delimiter {
             document.encoded("Delimiter", delimiter, self.encoding);

@@ -128,7 +128,7 @@ fn document(
 ) -> Document {
     let mut document = Document::with_capacity("ListVersionsResult", 1_024 + page.entries.len() * ENTRY_LEN);
     document.text("Name", bucket);
-    params.write_echo(&mut document);
+    params.write_prefix(&mut document);
     document.encoded("KeyMarker", query.get("key-marker").unwrap_or_default(), params.encoding);
     document.text("VersionIdMarker", query.get("version-id-marker").unwrap_or_default());
     if let Some(last) = page.entries.last().filter(|_| page.more) {
@@ -137,6 +137,7 @@ fn document(
             document.text("NextVersionIdMarker", &version_name(record.version, record.null));
         }
     }
+    params.write_options(&mut document);
     document.display("IsTruncated", page.more);
     for entry in &page.entries {
         let VersionEntry::Version { key, record, is_latest } = entry else { continue };

@@ -20,12 +20,13 @@ pub async fn handle(access: Access, request: Request) -> Reply {
 fn document(bucket: &str, params: &ListParams, marker: &str, page: &Page, owners: &Owners) -> Document {
     let mut document = page.document("ListBucketResult");
     document.text("Name", bucket);
-    params.write_echo(&mut document);
+    params.write_prefix(&mut document);
     document.encoded("Marker", marker, params.encoding);
     // S3 returns `NextMarker` only with a delimiter. Without one, clients use the last key.
     if let Some(next) = page.next_marker().filter(|_| params.delimiter.is_some()) {
         document.encoded("NextMarker", next, params.encoding);
     }
+    params.write_options(&mut document);
     document.display("IsTruncated", page.more);
     page.write(&mut document, params.encoding, |document, key, record| {
         document.open("Contents").encoded("Key", key, params.encoding);
@@ -47,7 +48,7 @@ mod tests {
         let owners = Owners::default();
         let page = page(&["a", "b/"], true);
         let with = document("bucket", &params("delimiter=/"), "", &page, &owners).finish();
-        assert!(with.contains("<NextMarker>b/</NextMarker><IsTruncated>true</IsTruncated>"), "{with}");
+        assert!(with.contains("<Marker></Marker><NextMarker>b/</NextMarker><MaxKeys>"), "{with}");
         let without = document("bucket", &params(""), "", &page, &owners).finish();
         assert!(!without.contains("NextMarker") && without.contains("<Marker></Marker>"), "{without}");
     }

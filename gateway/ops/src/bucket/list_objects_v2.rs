@@ -71,7 +71,7 @@ fn document(
 ) -> Document {
     let mut document = page.document("ListBucketResult");
     document.text("Name", bucket);
-    params.write_echo(&mut document);
+    params.write_prefix(&mut document);
     document.text_opt("ContinuationToken", query.get("continuation-token"));
     if let Some(next) = page.next() {
         document.text("NextContinuationToken", &token::encode(&next));
@@ -79,7 +79,9 @@ fn document(
     if let Some(start_after) = query.get("start-after") {
         document.encoded("StartAfter", start_after, params.encoding);
     }
-    document.display("KeyCount", page.entries.len()).display("IsTruncated", page.more);
+    document.display("KeyCount", page.entries.len());
+    params.write_options(&mut document);
+    document.display("IsTruncated", page.more);
     page.write(&mut document, params.encoding, |document, key, record| {
         document.open("Contents").encoded("Key", key, params.encoding);
         write_version(document, record);
@@ -108,10 +110,10 @@ mod tests {
                 .finish();
         let token = token::encode(&ListFrom::AfterPrefix("b/".to_owned()));
         for part in [
-            "<Name>bucket</Name><Prefix></Prefix><MaxKeys>1000</MaxKeys><Delimiter>/</Delimiter>",
-            "<ContinuationToken></ContinuationToken>",
+            "<Name>bucket</Name><Prefix></Prefix><ContinuationToken></ContinuationToken>",
             &format!("<NextContinuationToken>{token}</NextContinuationToken>"),
-            "<StartAfter>0</StartAfter><KeyCount>2</KeyCount><IsTruncated>true</IsTruncated>",
+            "<StartAfter>0</StartAfter><KeyCount>2</KeyCount>",
+            "<MaxKeys>1000</MaxKeys><Delimiter>/</Delimiter><IsTruncated>true</IsTruncated>",
             "<Contents><Key>a</Key><LastModified>1970-01-01T00:00:01.000Z</LastModified>\
              <ETag>&quot;00000000000000000000000000000000&quot;</ETag><Size>7</Size>\
              <StorageClass>STANDARD</StorageClass></Contents>",

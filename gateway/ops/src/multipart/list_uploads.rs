@@ -121,14 +121,13 @@ fn document(
         .text("Bucket", bucket)
         .encoded("KeyMarker", &asked.key_marker, asked.encoding)
         .text("UploadIdMarker", &asked.upload_id_marker);
-    if more {
-        let (key, upload) = match entries.last() {
-            Some(UploadEntry::Upload(upload)) => (upload.key.as_str(), upload.id.to_string()),
-            Some(UploadEntry::CommonPrefix(prefix)) => (prefix.as_str(), String::new()),
-            None => ("", String::new()),
-        };
-        document.encoded("NextKeyMarker", key, asked.encoding).text("NextUploadIdMarker", &upload);
-    }
+    // S3 sends these elements on the last page too.
+    let (key, upload) = match entries.last().filter(|_| more) {
+        Some(UploadEntry::Upload(upload)) => (upload.key.as_str(), upload.id.to_string()),
+        Some(UploadEntry::CommonPrefix(prefix)) => (prefix.as_str(), String::new()),
+        None => ("", String::new()),
+    };
+    document.encoded("NextKeyMarker", key, asked.encoding).text("NextUploadIdMarker", &upload);
     document.encoded("Prefix", &asked.prefix, asked.encoding);
     if let Some(delimiter) = &asked.delimiter {
         document.encoded("Delimiter", delimiter, asked.encoding);
@@ -224,6 +223,6 @@ mod tests {
             assert!(shown.contains(expected), "{expected} in {shown}");
         }
         let last = document("bucket", &asked, &entries, false, &names).finish();
-        assert!(!last.contains("NextKeyMarker"));
+        assert!(last.contains("<NextKeyMarker></NextKeyMarker><NextUploadIdMarker></NextUploadIdMarker>"));
     }
 }

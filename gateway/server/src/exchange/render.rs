@@ -7,7 +7,8 @@ use cairn_gateway_admin::minio;
 use cairn_gateway_admin_types::call;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{self, Document};
-use http::{HeaderValue, Response, header};
+use http::{HeaderValue, Response, StatusCode, header};
+use hyper::ext::ReasonPhrase;
 
 use crate::header_case::HeaderCase;
 
@@ -57,6 +58,10 @@ pub(crate) fn error(error: &S3Error, format: ErrorFormat, resource: &str, id: &s
         *response.body_mut() = Body::from(body);
         response.headers_mut().insert(header::CONTENT_TYPE, content_type);
     }
+    if response.status() == StatusCode::RANGE_NOT_SATISFIABLE {
+        // S3 keeps the wording of RFC 2616.
+        response.extensions_mut().insert(ReasonPhrase::from_static(b"Requested Range Not Satisfiable"));
+    }
     for (name, value) in &error.headers {
         response.headers_mut().append(name, value.clone());
     }
@@ -101,7 +106,6 @@ fn json(error: &S3Error, id: &str) -> String {
 #[cfg(test)]
 mod tests {
 
-    use http::StatusCode;
     use http_body::Body as _;
 
     use super::*;
