@@ -45,18 +45,28 @@ MEASURED_PAGES = re.compile(r"/_cairn/console/(overview|cluster|protection|expla
 # A phrase of the changelog, the paths below /_cairn/ that it concerns, and the statuses before and after.
 EXPECTED = []
 
+# The elements of a listing before its entries, and the phrase of the changelog about their order and the empty markers.
+LISTING_HEAD = re.compile(r"<(Name|Bucket)>.*?(?=<IsTruncated>)")
+LISTING_CHANGE = "Listings have their elements in S3's order"
+EMPTY_NEXT_MARKERS = "<NextKeyMarker></NextKeyMarker><NextUploadIdMarker></NextUploadIdMarker>"
+
 
 def is_expected(request, old, new):
     path = getattr(request, "target", "").replace("%2F", "/").removeprefix("/_cairn/")
     return any(path.startswith(paths) and old in before and new in after for _, paths, before, after in EXPECTED)
 
 
+def sorted_elements(head):
+    return "".join(sorted(re.findall(r"<\w+>[^<]*</\w+>", head[0].replace(EMPTY_NEXT_MARKERS, ""))))
+
+
 def comparable(request, response, is_measured):
     headers = [f"{name}: {value}" for name, value in response.headers]
     body = response.body.decode(errors="backslashreplace")
+    body = LISTING_HEAD.sub(sorted_elements, body)
     # MinIO's API encrypts some responses, with a random salt.
     is_opaque = is_measured or (getattr(request, "region", None) == "" and "\\x" in body)
-    if is_opaque or MASK.search(body):
+    if is_opaque or MASK.search(body) or "<ListMultipartUploadsResult" in body:
         headers = [re.sub(r"^content-length: \d+", "content-length: *", line) for line in headers]
     masked = sorted(MASK.sub("*", line) for line in headers)
     return response.status, response.continued, masked, "" if is_opaque else MASK.sub("*", body)
@@ -119,6 +129,9 @@ def started(directory, console_ports=None):
         for number, server in enumerate(servers):
             server.arguments += ["--domain", HOST, "--website-domain", corpus.WEBSITES, "--allow-faults"]
             server.arguments += ["--audit-file", server.log.parent / "audit"]
+            if binaries[number] == BINARY:
+                # This must restore the previous spelling exactly.
+                server.arguments += ["--header-case", "lower"]
             if console_ports:
                 server.arguments += ["--console-address", f"127.0.0.1:{console_ports[number]}"]
             server.start([binaries[number]])
@@ -183,4 +196,5 @@ def test_a_port_of_its_own_for_the_console_responds_alike(tmp_path):
 
 def test_the_changelog_lists_each_expected_difference():
     changelog = " ".join((TOP / "CHANGELOG.md").read_text().split())
+    assert LISTING_CHANGE in changelog
     assert [phrase for phrase, *_ in EXPECTED if phrase not in changelog] == []

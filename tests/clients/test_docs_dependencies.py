@@ -24,7 +24,7 @@ def install(directory, ok=True, **programs):
 
 
 def test_a_download_that_breaks_twice_is_repeated(tmp_path):
-    assert install(tmp_path, pip='! mkdir "$VENV-1" && ! mkdir "$VENV-2"') == {"python", "mountpoint"}
+    assert install(tmp_path, pip='! mkdir "$VENV-1" && ! mkdir "$VENV-2"') == {"python", "mountpoint", "old-boto3"}
 
 
 @pytest.mark.parametrize("broken", [{"pip": "exit 1"}, {"python3": f"{VENV}; exit 1"}])
@@ -35,7 +35,7 @@ def test_a_step_that_always_fails_fails_the_script(tmp_path, broken):
 @pytest.mark.parametrize("version, will_do", [("1.8.0_402", False), ("11.0.2", False), ("17.0.15", True), ("21", True)])
 def test_spark_needs_java_17(tmp_path, version, will_do):
     java = f"echo 'openjdk version \"{version}\" 2025-04-15' >&2"
-    assert ("spark" in install(tmp_path, java=java, mvn='mkdir "$VENV-docs/s3a"')) == will_do
+    assert ("spark" in install(tmp_path, java=java, mvn='mkdir "${6#*=}"')) == will_do
 
 
 @pytest.mark.parametrize(

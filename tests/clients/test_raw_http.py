@@ -75,6 +75,12 @@ def test_header_names_are_spelled_as_in_s3(service, bucket):
     assert header_names(exchange(port, b"not HTTP\r\n\r\n")) == (common | {"Content-Type"}) - {"Date"}
 
 
+def test_the_status_line_of_an_unsatisfiable_range_is_worded_as_in_s3(service, s3, bucket):
+    s3.put_object(Bucket=bucket, Key="key", Body=b"content")
+    request = Request("GET", f"/{bucket}/key", service.keys, headers={"range": "bytes=9-", "connection": "close"})
+    assert exchange(service.port, request).startswith(b"HTTP/1.1 416 Requested Range Not Satisfiable\r\n")
+
+
 def test_a_body_that_looks_like_a_response_is_not_respelled(service, s3, bucket):
     body = b"HTTP/1.1 200 OK\r\netag: 1\r\ncontent-length: 0\r\n\r\n" * 20_000
     s3.put_object(Bucket=bucket, Key="key", Body=body)
