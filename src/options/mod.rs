@@ -347,7 +347,7 @@ pub struct SettingArgs {
     /// Anonymous requests are limited per address. Paths under `/_cairn/` are not counted.
     ///
     /// A burst may be twice the limit. Further requests get `SlowDown` with the time to wait. The retries of AWS SDKs go
-    /// first: they may borrow from the next four seconds.
+    /// first: they may borrow from the next four seconds, but leave a quarter of the rate to new requests.
     #[arg(long, env = "CAIRN_REQUESTS_PER_KEY", value_name = "N", help_heading = section::LIMITS)]
     pub requests_per_key: Option<u32>,
 

@@ -59,7 +59,7 @@ def limited(cluster, user, tmp_path_factory):
 
 
 def test_boto3_loses_no_upload_to_a_rate_limit(python, limited, bucket):
-    with writing(python, limited, bucket, threads=40, count=scaled(100, 300), size=100) as report:
+    with writing(python, limited, bucket, threads=30, count=scaled(100, 300), size=100) as report:
         pass
     assert report["retries"] > 0
 

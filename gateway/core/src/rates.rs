@@ -14,6 +14,10 @@ const BURST: Duration = Duration::from_secs(2);
 /// by which the delay is rounded up.
 const RETRY_ALLOWANCE: Duration = Duration::from_secs(4);
 
+/// While retries run ahead of the rate, one turn in this many is kept for new requests. Otherwise a client that does not
+/// mark its retries, such as curl, would get no turn at all.
+const NEW_REQUEST_PERIOD: u32 = 4;
+
 /// Maximum number of access keys and addresses tracked. When all entries are in use, new access keys share one limit,
 /// and new addresses share another.
 const MAX_HOLDERS: usize = 64 << 10;
@@ -32,6 +36,12 @@ pub enum Holder {
     OtherKeys,
 }
 
+#[derive(Clone, Copy)]
+enum Attempt {
+    New,
+    Retry,
+}
+
 pub struct Rates {
     /// The time between two requests at the configured rate. `None` means no limit.
     interval: Option<Duration>,
@@ -41,16 +51,25 @@ pub struct Rates {
 }
 
 struct Busy {
-    /// For each access key or address, when its requests so far would have finished at the configured rate.
-    until: HashMap<Holder, Instant>,
+    schedules: HashMap<Holder, Schedule>,
     swept: Instant,
+}
+
+/// The turns that one access key or address has used.
+struct Schedule {
+    /// When its requests so far would have finished at the configured rate.
+    busy_until: Instant,
+    /// The time up to which retries have borrowed turns.
+    borrowed_until: Instant,
+    /// When a new request may next pass although its turn was borrowed.
+    next_reserved_turn: Instant,
 }
 
 impl Rates {
     /// Allows `per_second` requests per second. 0 means no limit.
     pub(crate) fn new(per_second: u32) -> Self {
         let interval = (per_second > 0).then(|| Duration::from_secs(1) / per_second);
-        Self { interval, burst: BURST, busy: Mutex::new(Busy { until: HashMap::new(), swept: Instant::now() }) }
+        Self { interval, burst: BURST, busy: Mutex::new(Busy { schedules: HashMap::new(), swept: Instant::now() }) }
     }
 
     /// Allows one request per `interval`, with bursts of `burst_size`.
@@ -63,7 +82,7 @@ impl Rates {
     /// # Errors
     /// If the limit is exceeded, returns the time until the next request is allowed. The request is not counted.
     pub fn take(&self, now: Instant, holder: impl FnOnce() -> Holder) -> Result<(), Duration> {
-        self.take_with_allowance(now, holder, Duration::ZERO)
+        self.take_turn(now, holder, Attempt::New)
     }
 
     /// Counts a repeated request, which may exceed the burst. Later requests make up for that, so the rate still holds.
@@ -71,25 +90,29 @@ impl Rates {
     /// # Errors
     /// As for [`Self::take`].
     pub fn take_for_retry(&self, now: Instant, holder: impl FnOnce() -> Holder) -> Result<(), Duration> {
-        self.take_with_allowance(now, holder, RETRY_ALLOWANCE)
+        self.take_turn(now, holder, Attempt::Retry)
     }
 
-    fn take_with_allowance(
-        &self,
-        now: Instant,
-        holder: impl FnOnce() -> Holder,
-        allowance: Duration,
-    ) -> Result<(), Duration> {
+    fn take_turn(&self, now: Instant, holder: impl FnOnce() -> Holder, attempt: Attempt) -> Result<(), Duration> {
         let Some(interval) = self.interval else { return Ok(()) };
         let mut busy = self.busy.lock();
         let holder = busy.known(holder(), now);
-        let until = busy.until.entry(holder).or_insert(now);
-        let next = (*until).max(now) + interval;
+        let schedule = busy.schedules.entry(holder).or_insert(Schedule {
+            busy_until: now,
+            borrowed_until: now,
+            next_reserved_turn: now,
+        });
+        let next = schedule.busy_until.max(now) + interval;
         let wait = next.saturating_duration_since(now + self.burst.max(interval));
-        if wait > allowance {
-            return Err(wait);
+        match attempt {
+            _ if wait.is_zero() => {}
+            Attempt::Retry if wait <= RETRY_ALLOWANCE => schedule.borrowed_until = now + wait,
+            Attempt::New if (schedule.next_reserved_turn..schedule.borrowed_until).contains(&now) => {
+                schedule.next_reserved_turn = now + interval * NEW_REQUEST_PERIOD;
+            }
+            Attempt::New | Attempt::Retry => return Err(wait),
         }
-        *until = next;
+        schedule.busy_until = next;
         Ok(())
     }
 }
@@ -97,13 +120,13 @@ impl Rates {
 impl Busy {
     /// Returns the entry under which `holder` is counted: its own, or a shared overflow entry if the table is full.
     fn known(&mut self, holder: Holder, now: Instant) -> Holder {
-        if self.until.len() < MAX_HOLDERS || self.until.contains_key(&holder) {
+        if self.schedules.len() < MAX_HOLDERS || self.schedules.contains_key(&holder) {
             return holder;
         }
         if now.saturating_duration_since(self.swept) >= SWEEP_INTERVAL {
             self.swept = now;
-            self.until.retain(|_, until| *until > now);
-            if self.until.len() < MAX_HOLDERS {
+            self.schedules.retain(|_, schedule| schedule.busy_until > now);
+            if self.schedules.len() < MAX_HOLDERS {
                 return holder;
             }
         }
@@ -148,8 +171,21 @@ mod tests {
         let retries_allowed = |now| (0..100).filter(|_| rates.take_for_retry(now, || key("a")).is_ok()).count();
         assert_eq!(count_allowed(&rates, start, &key("a"), 100), 20);
         assert_eq!(retries_allowed(start), 40);
-        assert_eq!(rates.take(start, || key("a")), Err(Duration::from_millis(4_100)));
+        assert_eq!(rates.take_for_retry(start, || key("a")), Err(Duration::from_millis(4_100)));
         assert_eq!(retries_allowed(start + Duration::from_secs(1)), 10);
+    }
+
+    #[test]
+    fn endless_retries_leave_a_quarter_of_the_rate_to_new_requests() {
+        let (rates, start) = (Rates::new(10), Instant::now());
+        while rates.take_for_retry(start, || key("a")).is_ok() {}
+        let mut allowed_retries = 0;
+        let mut allowed_new = 0;
+        for now in (1..=10_000).map(|step| start + Duration::from_millis(10 * step)) {
+            allowed_retries += u32::from(rates.take_for_retry(now, || key("a")).is_ok());
+            allowed_new += u32::from(rates.take(now, || key("a")).is_ok());
+        }
+        assert_eq!((allowed_retries, allowed_new), (750, 250));
     }
 
     #[test]
@@ -163,9 +199,9 @@ mod tests {
             MAX_HOLDERS + 1
         );
         assert_eq!(count_allowed(&rates, now, &key("a"), 5), 1, "the key is still tracked");
-        assert!(rates.busy.lock().until.len() <= MAX_HOLDERS + 2);
+        assert!(rates.busy.lock().schedules.len() <= MAX_HOLDERS + 2);
         let later = now + Duration::from_secs(10);
         assert_eq!(count_allowed(&rates, later, &address(3 * crowd), 5), 2, "idle holders are evicted");
-        assert_eq!(rates.busy.lock().until.len(), 1);
+        assert_eq!(rates.busy.lock().schedules.len(), 1);
     }
 }
