@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use cairn_cli_common::confirm;
+
 /// Where and how clients reach a process.
 pub struct Endpoints {
     pub s3: String,
@@ -68,7 +70,7 @@ pub fn render(endpoints: &Endpoints, access_key: Option<&str>, secret_key: &Secr
             "\"${CAIRN_ROOT_SECRET_KEY:?}\"".to_owned(),
         ),
     };
-    let access_key = access_key.map_or_else(|| "\"${CAIRN_ROOT_ACCESS_KEY:?}\"".to_owned(), quoted_if_needed);
+    let access_key = access_key.map_or_else(|| "\"${CAIRN_ROOT_ACCESS_KEY:?}\"".to_owned(), confirm::quoted);
     let program = own_command();
     lines.push(format!(
         "  {note}
@@ -106,9 +108,4 @@ fn path(file: &Path) -> String {
 
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-fn quoted_if_needed(text: &str) -> String {
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte));
-    if is_plain { text.to_owned() } else { quoted(text) }
 }

@@ -68,6 +68,12 @@ fn validate(access: Key, secret: Key) -> Result<Root> {
          cannot carry anything else; choose another name, and give it to the clients that use root's keys",
         access.variable
     );
+    // Docker's `--env-file` keeps the quotes around a value.
+    ensure!(
+        !access.value.starts_with(['"', '\'']),
+        "{} begins with a quotation mark; remove the quotes",
+        access.variable
+    );
     Ok(Root {
         credentials: RootCredentials::new(&access.value, &secret.value),
         variables: [access.variable, secret.variable],

@@ -40,8 +40,11 @@ def test_every_way_to_sign_in_works_with_punctuation_in_the_name(tmp_path):
         assert run("sh", "-c", f'{export}; printf %s "$AWS_ACCESS_KEY_ID"', env=VARIABLES).stdout == NAME
 
 
-@pytest.mark.parametrize("name", ["a,b", "the admin", "jürgen"])
-def test_a_name_that_no_signature_can_carry_is_refused_with_advice(tmp_path, name):
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [*((name, "choose another name") for name in ["a,b", "the admin", "jürgen"]), ('"root"', "remove the quotes")],
+)
+def test_an_unusable_name_is_refused_with_advice(tmp_path, name, advice):
     variables = {"MINIO_ROOT_USER": name, "MINIO_ROOT_PASSWORD": ROOT.secret_key}
     refusal = run(BINARY, "server", tmp_path / "disk", "--listen", "127.0.0.1:0", env=variables, ok=False).stderr
-    assert "MINIO_ROOT_USER may contain only" in refusal and "choose another name" in refusal
+    assert "MINIO_ROOT_USER" in refusal and advice in refusal

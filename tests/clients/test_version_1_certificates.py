@@ -70,4 +70,4 @@ def test_another_key_is_refused(tmp_path, version_1):
 def test_between_nodes_it_is_refused_with_advice(tmp_path, version_1):
     certificate, key = version_1
     message = refusal(tmp_path, "--rpc-ca", certificate, "--rpc-certificate", certificate, "--rpc-key", key)
-    assert "X.509 version 1" in message and "subjectAltName=DNS:cairn.internal" in message
+    assert "X.509 version 1" in message and "HOST is cairn.internal" in message

@@ -100,8 +100,7 @@ impl Certificate {
             tracing::warn!(
                 certificate = %self.files.certificate.display(),
                 advice = VERSION_1_ADVICE,
-                "the TLS certificate has X.509 version 1: curl and the aws CLI accept it, but browsers, rclone and \
-                 Cairn's own commands refuse it"
+                "the TLS certificate has X.509 version 1, which most clients refuse, including Cairn's own commands"
             );
         }
     }

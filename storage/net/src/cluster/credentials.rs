@@ -139,8 +139,9 @@ impl CertificateFiles {
         let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?);
         let key = key.map_err(|_| unusable(&self.key, "it contains no PEM private key"))?;
         if chain.first().is_some_and(|own| is_version_1(own)) {
-            let advice = VERSION_1_ADVICE.replace("HOST", MEMBER_NAME);
-            return Err(unusable(&self.certificate, format_args!("it has X.509 version 1, so {advice}")));
+            let problem =
+                format!("it has X.509 version 1, so {VERSION_1_ADVICE}; between nodes, HOST is {MEMBER_NAME}");
+            return Err(unusable(&self.certificate, problem));
         }
         let parsed = chain.iter().filter_map(|certificate| x509_parser::parse_x509_certificate(certificate).ok());
         let expires = parsed.map(|(_, certificate)| certificate.validity().not_after.timestamp()).min();

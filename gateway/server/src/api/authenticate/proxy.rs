@@ -98,7 +98,7 @@ fn replaced_encoding(error: AuthError, signed: &str, received: &HeaderMap) -> S3
         text(received, "accept-encoding").map_or_else(|| "removed".to_owned(), |value| format!("changed to {value}"));
     let message = format!(
         "The key is right, but the signed header Accept-Encoding: {signed} was {change} on the way. Make the proxy \
-         forward it unchanged, or keep the client from signing it (rclone: --s3-sign-accept-encoding=false)."
+         forward it unchanged, or keep the client from signing it (recent rclone: --s3-sign-accept-encoding=false)."
     );
     S3Error { message: Some(message), ..error.into() }
 }
