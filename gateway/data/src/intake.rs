@@ -75,7 +75,12 @@ impl Intake {
     }
 
     /// Like [`Self::up_to`], but a request with neither a length nor a body counts as empty.
-    pub fn up_to_or_empty(limit: u64, headers: &HeaderMap, payload: Payload, body: Body) -> Result<Self, S3Error> {
+    pub fn up_to_with_optional_length(
+        limit: u64,
+        headers: &HeaderMap,
+        payload: Payload,
+        body: Body,
+    ) -> Result<Self, S3Error> {
         let has_length = headers.contains_key(header::CONTENT_LENGTH) || headers.contains_key(DECODED_LENGTH);
         if !has_length && body.is_end_stream() && matches!(payload, Payload::Unsigned | Payload::Sha256(_)) {
             return Self::new(headers, payload, body, 0);

@@ -22,7 +22,7 @@ use http::HeaderValue;
 use http::header::HOST;
 
 use super::assemble::{self, Expected, MIN_PART_LEN, assemble};
-use super::condition::{authorize_stored, completion_error};
+use super::condition::{authorize_upload_condition, completion_error};
 use super::{recompute, upload_id};
 use crate::object::response::{insert_expiration, write_checksum};
 use crate::object::{check_object_length, conditions, group, replica, version};
@@ -90,7 +90,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
         uploaded.iter_mut().for_each(|part| sse::open_checksum(key.as_ref(), &mut part.checksum));
         let UploadRecord { checksum, attributes, owner, .. } = *upload;
         let found = access.found();
-        let stored_condition = authorize_stored(&access, &attributes).await?;
+        let stored_condition = authorize_upload_condition(&access, &attributes).await?;
         // An ACL that was allowed when the upload began may be blocked by now.
         found.check_kept_acl(&Acl::decode(attributes.label(Label::Acl), owner))?;
         // An upload without an algorithm has the default one, whichever checksums its parts were sent with.

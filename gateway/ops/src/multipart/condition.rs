@@ -29,7 +29,10 @@ pub(super) async fn check_new_upload(access: &Access, condition: &WriteCondition
 ///
 /// # Errors
 /// `AccessDenied`, or `InternalError` if the condition cannot be decoded.
-pub(super) async fn authorize_stored(access: &Access, upload: &Attributes) -> Result<WriteCondition, S3Error> {
+pub(super) async fn authorize_upload_condition(
+    access: &Access,
+    upload: &Attributes,
+) -> Result<WriteCondition, S3Error> {
     let undecodable = |_| S3Error::with(Code::InternalError, "The upload's condition cannot be decoded.");
     let condition = WriteCondition::of_upload(upload).map_err(undecodable)?;
     group::admit_condition(access, &condition).await?;

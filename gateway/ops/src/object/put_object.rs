@@ -53,7 +53,7 @@ pub(super) async fn put(access: Access, request: Request) -> Reply {
     let condition = conditions::write_condition(&headers)?;
     // `curl -X PUT` sends no length. That creates a folder marker, but for any other key it is probably a mistake, which
     // would replace the object with an empty one.
-    let open_body = if access.key().ends_with('/') { Intake::up_to_or_empty } else { Intake::up_to };
+    let open_body = if access.key().ends_with('/') { Intake::up_to_with_optional_length } else { Intake::up_to };
     let mut intake = open_body(max_put_length(&access), &headers, payload, body.into_body())?;
     check_put_length(&access, intake.length)?;
     access.admit_acl(&acl).await?;
