@@ -158,6 +158,7 @@ def test_a_chunk_just_below_the_threshold_stays_copies(coded, s3, bucket):
     coded.wait_for_forms(bucket, "k", ["copies"])
 
 
+@pytest.mark.full
 def test_duplicates_and_copies_share_their_shards_until_the_last_is_deleted(coded, s3, bucket):
     coded.wait_for_no_garbage()
     before = coded.pieces()

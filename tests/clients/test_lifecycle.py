@@ -86,6 +86,7 @@ def test_objects_end_after_their_days_and_others_stay(quick, short):
     assert keys(quick, short) == ["new"]
 
 
+@pytest.mark.full
 def test_older_versions_end_but_for_the_newest_and_markers_go_with_what_they_hid(quick, short):
     quick.put_bucket_versioning(Bucket=short, VersioningConfiguration={"Status": "Enabled"})
     for number in range(4):
