@@ -59,7 +59,9 @@ def limited(cluster, user, tmp_path_factory):
 
 
 def test_boto3_loses_no_upload_to_a_rate_limit(python, limited, bucket):
-    with writing(python, limited, bucket, threads=30, count=scaled(100, 300), size=100) as report:
+    # The older generation ignores the delay that it is given, so it gets the default number of threads.
+    threads = 30 if python == sys.executable else 10
+    with writing(python, limited, bucket, threads=threads, count=scaled(100, 300), size=100) as report:
         pass
     assert report["retries"] > 0
 
