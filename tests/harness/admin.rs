@@ -49,9 +49,18 @@ impl Server {
         }
     }
 
-    /// Waits until the cluster is healthy and no repair is queued.
+    /// Waits until the cluster is healthy, no repair is queued, and every disk that is up has checked its pieces.
+    ///
+    /// An empty cluster is healthy before its new disks have finished their first check. If it stores a chunk in that
+    /// time, the status cannot count on those disks, and reports a lower tolerance until they finish.
     pub async fn settled(&self) -> Value {
-        self.status_when("healthy", |status| status["health"] == "healthy" && status["queued_repairs"] == 0).await
+        let is_checking = |disk: &Value| disk["state"] != "removed" && disk["up"] == true && disk["checked"] == false;
+        let is_settled = |status: &Value| {
+            status["health"] == "healthy"
+                && status["queued_repairs"] == 0
+                && !status["disks"].as_array().into_iter().flatten().any(is_checking)
+        };
+        self.status_when("healthy and checked", is_settled).await
     }
 
     /// Returns the id of the disk in the directory at `index`.

@@ -33,6 +33,7 @@ async fn a_removal_that_loses_data_needs_consent_and_the_disk_can_be_taken_back(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_that_would_stop_a_metadata_group_is_refused() {
     let server = start(3, &[]).await;
+    server.settled().await;
     let running = server.disk_id(1);
     unplug(&server, 0);
     server
