@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn retries_get_a_longer_burst_but_no_higher_rate() {
-        let (rates, start) = (Rates::new(10), Instant::now());
+        let rates = Rates::new(10);
+        let start = Instant::now();
         let retries_allowed = |now| (0..100).filter(|_| rates.take_for_retry(now, || key("a")).is_ok()).count();
         assert_eq!(count_allowed(&rates, start, &key("a"), 100), 20);
         assert_eq!(retries_allowed(start), 40);
@@ -177,7 +178,8 @@ mod tests {
 
     #[test]
     fn endless_retries_leave_a_quarter_of_the_rate_to_new_requests() {
-        let (rates, start) = (Rates::new(10), Instant::now());
+        let rates = Rates::new(10);
+        let start = Instant::now();
         while rates.take_for_retry(start, || key("a")).is_ok() {}
         let mut allowed_retries = 0;
         let mut allowed_new = 0;
