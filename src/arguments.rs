@@ -303,6 +303,12 @@ pub struct Recover {
     /// Do not ask for confirmation.
     #[arg(long)]
     pub yes: bool,
+
+    /// Continue even from a voter that was too full to keep up while garbage was collected.
+    ///
+    /// Objects that were deleted or overwritten meanwhile come back, and may be unreadable.
+    #[arg(long)]
+    pub accept_data_loss: bool,
 }
 
 #[derive(Debug, Subcommand)]

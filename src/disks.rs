@@ -114,7 +114,7 @@ pub fn move_metadata(arguments: &MoveMetadata) -> Result<()> {
 ///
 /// # Errors
 /// A directory is in use or is not a Cairn data directory, the user declines, or recovery is unnecessary or unsafe.
-pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
+pub async fn recover(directories: Vec<PathBuf>, yes: bool, accepts_data_loss: bool) -> Result<()> {
     logging::start_for_warnings();
     if let Some(salvaging) = Salvaging::plan(directories.clone()).await? {
         salvaging.what().for_each(explain_salvage);
@@ -128,9 +128,17 @@ pub async fn recover(directories: Vec<PathBuf>, yes: bool) -> Result<()> {
         );
         return Ok(());
     }
-    let recovering = Recovering::plan_with_secret(directories, credentials::cluster_secret()?).await?;
+    let mut recovering = Recovering::plan_with_secret(directories, credentials::cluster_secret()?).await?;
+    if accepts_data_loss {
+        recovering.accept_data_loss();
+    }
     explain(recovering.what());
-    if let Err(error) = confirm_or_abort(yes) {
+    for group in recovering.groups_behind_collection() {
+        outln!(
+            "Objects of group {group} that were deleted or overwritten after its last write may come back unreadable."
+        );
+    }
+    if let Err(error) = recovering.check_data_loss().map_err(Into::into).and_then(|()| confirm_or_abort(yes)) {
         recovering.close().await;
         return Err(error);
     }

@@ -165,7 +165,9 @@ fn command(runtime: &Runtime, command: Command) -> Result<u8> {
         Command::Restore(arguments) => erase(disks::restore(*arguments)),
         Command::RebuildIndex(rebuild) => return disks::rebuild_index(&rebuild.directory).map(|()| 0),
         Command::MoveMetadata(arguments) => return disks::move_metadata(&arguments).map(|()| 0),
-        Command::Recover(recover) => erase(disks::recover(directories::expand(&recover.directories)?, recover.yes)),
+        Command::Recover(recover) => {
+            erase(disks::recover(directories::expand(&recover.directories)?, recover.yes, recover.accept_data_loss))
+        }
     };
     runtime.block_on(work)
 }

@@ -113,6 +113,28 @@ async fn assert_tolerates_hang<H>(server: &mut Server, hang: impl Fn() -> H) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn requests_succeed_while_the_writes_of_one_disk_hang() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let Some(disk) = LoopDisk::mount(&directory, "hung", 512) else {
+        eprintln!("skipped: a file system of its own cannot be mounted here");
+        return;
+    };
+    let disks = vec![disk.path.join("disk"), directory.path().join("disk2"), directory.path().join("disk3")];
+    let mut server = Server::start_on(directory, disks, &[]).await;
+    let s3 = server.s3();
+    join_all((0..BUCKETS).map(async |bucket| s3.create_bucket(&format!("bucket{bucket}")).await)).await;
+    assert!(all_work(&s3, 0).await);
+    server.settled().await;
+
+    let frozen = Frozen::freeze(&disk);
+    eventually("the other disks take over", Duration::from_secs(20), || all_work(&s3, 1)).await;
+    assert_all_there(&s3, &[0, 1]).await;
+    drop(frozen);
+    server.kill();
+    drop(disk);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_disk_whose_writes_hang_is_bypassed_within_seconds_and_recovers() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let Some(disk) = LoopDisk::mount(&directory, "hung", 512) else {

@@ -11,6 +11,28 @@ use crate::harness::{SmallDisk, body, eventually};
 use crate::recovery::{mount, unmount};
 
 #[tokio::test(flavor = "multi_thread")]
+async fn with_one_node_of_three_down_objects_are_read_and_written() {
+    const LENGTHS: [usize; 2] = [1_000, 300_000];
+    let mut cluster = Cluster::start(3, &["--metadata-groups", "1"]).await;
+    let s3 = cluster.s3();
+    s3.create_bucket("down").await;
+    for length in LENGTHS {
+        s3.put("down", &format!("before{length}"), body(1, length)).await;
+    }
+    let leader = super::leases::leader(&cluster).await;
+    cluster.kill(leader);
+    for length in LENGTHS {
+        let key = format!("after{length}");
+        eventually("the other nodes take over", Duration::from_secs(20), async || {
+            s3.try_put("down", &key, body(2, length)).await.is_ok_and(|status| status.is_success())
+        })
+        .await;
+        assert!(s3.get("down", &key).await == Some(body(2, length)));
+        assert!(s3.get("down", &format!("before{length}")).await == Some(body(1, length)));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn in_full_with_one_node_of_three_down_requests_succeed_and_with_two_they_fail_fast() {
     let mut cluster = Cluster::start(3, &[]).await;
     let workload = Workload::start(cluster.s3(), 1).await;

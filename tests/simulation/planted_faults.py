@@ -82,6 +82,30 @@ FAULTS = [
         "durability:|deletion:",
         ("--script commit-after-sweep", "--early"),
     ),
+    Fault(
+        "no-recovery-floor",
+        "storage/raft/src/group/space/floor.rs",
+        "db.raise_recovery_floor(group, replica, floor)?;",
+        "if !PLANTED { OLD }",
+        "deletion:",
+        ("--script full-voter-survives-alone",),
+    ),
+    Fault(
+        "rounds-wait-for-full-voter",
+        "storage/repair/src/early/leader.rs",
+        "world.request_recovery_floors(group, rounds.log_index);",
+        "if !PLANTED { OLD }",
+        "space:",
+        ("--script voter-is-full", "--fill --early"),
+    ),
+    Fault(
+        "unchecked-snapshot",
+        "storage/raft/src/group/network.rs",
+        "if level >= Level::V7 && !self.is_snapshot_accepted().await {",
+        "if !PLANTED && level >= Level::V7 && !self.is_snapshot_accepted().await {",
+        "space:",
+        ("--script snapshot-does-not-fit",),
+    ),
 ]
 
 

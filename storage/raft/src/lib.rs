@@ -55,5 +55,7 @@ pub use group::space::{Reclaimed, SpaceLevel, Urgency};
 pub use hole::Hole;
 pub use lease::LEADER_LEASE;
 pub use settings::Settings;
-pub use sole_voter::{AloneError, ReplicaView, knowledge, make_only_voter, remote_log_position};
+pub use sole_voter::{
+    AloneError, ReplicaView, is_below_recovery_floor, knowledge, make_only_voter, remote_log_position,
+};
 pub use store::{SnapshotFrames, StateMachineStore, Stores};

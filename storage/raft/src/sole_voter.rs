@@ -111,6 +111,17 @@ pub async fn knowledge(
     Ok(ReplicaView { voters, is_joint: membership.get_joint_config().len() > 1, last: position(last), last_write_ms })
 }
 
+/// Whether early garbage collection has gone on without a stopped replica, which lacked the space for the entries. Its
+/// state may then have objects that were deleted since, and whose chunks are gone. Blocks the thread.
+///
+/// # Errors
+/// The disk cannot be read.
+pub fn is_below_recovery_floor(db: Arc<DiskDb>, group: GroupId, replica: ReplicaId) -> Result<bool, AloneError> {
+    let io = |error: io::Error| AloneError::of_io(group, replica, &error);
+    let Some(floor) = db.recovery_floor(group, replica).map_err(io)? else { return Ok(false) };
+    Ok(Log::open(db, group, replica, &Settings::default()).map_err(io)?.last() < Some(floor))
+}
+
 fn position(last: Option<LogId>) -> (u64, u64) {
     last.map_or((0, 0), |id| (id.committed_leader_id().term, id.index()))
 }

@@ -255,6 +255,7 @@ impl RaftStateMachine<Consensus> for StateMachine {
             self.fail_disk(&error);
             io::Error::other(error)
         })?;
+        self.disk.note_dropped_state();
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.next.send_replace(self.applied.map_or(0, |id| id.index() + 1));

@@ -24,6 +24,13 @@ enum Event {
     NextRounds(u64),
     Collect,
     StepClock(i64),
+    /// One voter's disk fills up, or gets space again, so that the voter catches up.
+    FillVoter,
+    FreeVoter,
+    /// The full voter's state is deleted. A replacement becomes a voter only once it has caught up.
+    DropVoterState,
+    /// The group continues from the full voter, unless `cairn recover` refuses that.
+    RecoverFromFullVoter,
     /// The group continues from a voter that lacks up to this many entries.
     Recover(u64),
 }
@@ -35,6 +42,15 @@ enum Guard {
     TouchWithdraws,
     AllVoters,
     RecoveryMargin,
+    RecoveryFloor,
+}
+
+/// A voter that stores no further entries.
+#[derive(Clone, Copy)]
+struct FullVoter {
+    /// The index of its last entry, or `None` without its state.
+    last: Option<u64>,
+    floor: u64,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -47,8 +63,9 @@ enum Candidate {
 struct Cluster {
     group: Model,
     without: Option<Guard>,
-    /// The index up to which every voter has the log.
+    /// The index up to which every voter with space has the log.
     stored: u64,
+    full_voter: Option<FullVoter>,
     known_round: u64,
     written_round: u64,
     has_piece: bool,
@@ -60,8 +77,16 @@ impl Cluster {
         let mut group = Model::new(GRACES[3]);
         group.apply(Command::SetLevel { level: Level::V6 }).unwrap();
         let stored = group.index;
-        let mut cluster =
-            Self { group, without, stored, known_round: 0, written_round: 0, has_piece: true, candidate: None };
+        let mut cluster = Self {
+            group,
+            without,
+            stored,
+            full_voter: None,
+            known_round: 0,
+            written_round: 0,
+            has_piece: true,
+            candidate: None,
+        };
         for event in events {
             cluster.handle(*event);
             assert!(cluster.has_piece || !cluster.has_object(), "an object has lost its chunk");
@@ -121,29 +146,63 @@ impl Cluster {
                     if has(Guard::AllVoters) {
                         self.stored = self.stored.max(self.rounds().log_index);
                     }
+                    let round_index = self.rounds().log_index;
+                    if let Some(voter) = self.full_voter.as_mut().filter(|_| has(Guard::RecoveryFloor)) {
+                        voter.floor = voter.floor.max(round_index);
+                    }
                     self.send(GarbageCommand::NextRound { current });
                 }
             }
             (Collect, _) => self.send(GarbageCommand::Collect { before_ms: u64::MAX, limit: 100 }),
             (StepClock(minutes), _) => self.group.now = self.group.now.saturating_add_signed(minutes * 60_000),
-            (Recover(lost), _) => {
-                self.group.index = self.group.index.saturating_sub(lost).max(self.stored);
-                self.group.log.truncate(self.group.index as usize);
-                self.group.store.wipe().unwrap();
-                self.group.store.apply(&self.group.log, b"marker").unwrap();
+            (FillVoter, _) => _ = self.full_voter.get_or_insert(FullVoter { last: Some(self.stored), floor: 0 }),
+            (FreeVoter, _) => self.full_voter = None,
+            (DropVoterState, _) => self.full_voter.iter_mut().for_each(|voter| voter.last = None),
+            (RecoverFromFullVoter, _) => {
+                if let Some(last) = self.full_voter.and_then(|voter| voter.last.filter(|last| *last >= voter.floor)) {
+                    self.continue_from(last);
+                }
             }
+            (Recover(lost), _) => self.continue_from(self.group.index.saturating_sub(lost).max(self.stored)),
         }
+    }
+
+    /// Makes a voter whose log ends at `index` the only one.
+    fn continue_from(&mut self, index: u64) {
+        self.full_voter = None;
+        self.stored = self.stored.min(index);
+        self.group.index = index;
+        self.group.log.truncate(index as usize);
+        self.group.store.wipe().unwrap();
+        self.group.store.apply(&self.group.log, b"marker").unwrap();
     }
 }
 
 const WAIT: Event = NextRounds(WAIT_ROUNDS);
 
 /// For each guard, a history that loses the chunk without it.
-const RACES: [(Guard, &[Event]); 5] = [
+const RACES: [(Guard, &[Event]); 6] = [
     (Guard::Fence, &[LearnRound, Write, Note, RequestRounds, WAIT, CheckAgain, Sweep, Commit]),
     (Guard::SecondCheck, &[LearnRound, Write, Note, RequestRounds, Commit, WAIT, CheckAgain, Sweep]),
     (Guard::TouchWithdraws, &[Note, RequestRounds, WAIT, CheckAgain, LearnRound, Write, Sweep, Commit]),
     (Guard::AllVoters, &[Commit, Delete, WAIT, Collect, Note, RequestRounds, WAIT, CheckAgain, Sweep, Recover(13)]),
+    (
+        Guard::RecoveryFloor,
+        &[
+            Commit,
+            NextRounds(2),
+            FillVoter,
+            Delete,
+            WAIT,
+            Collect,
+            Note,
+            RequestRounds,
+            WAIT,
+            CheckAgain,
+            Sweep,
+            RecoverFromFullVoter,
+        ],
+    ),
     (
         Guard::RecoveryMargin,
         &[
@@ -179,6 +238,14 @@ fn while_the_clocks_stand_still_commits_succeed_and_deleted_chunks_are_swept() {
     assert!(!Cluster::run(None, &[&upload[..], &removal].concat()).has_piece);
 }
 
+#[test]
+fn deleted_chunks_are_swept_beside_a_full_voter_which_stays_usable_until_then() {
+    let deletion = [Commit, NextRounds(2), FillVoter, Delete];
+    let sweep = [WAIT, Collect, Note, RequestRounds, WAIT, CheckAgain, Sweep];
+    assert!(!Cluster::run(None, &[&deletion[..], &sweep].concat()).has_piece);
+    assert!(Cluster::run(None, &[&deletion[..], &[RecoverFromFullVoter]].concat()).has_object());
+}
+
 /// The races with other events in between, so that sweeps are frequent.
 fn histories() -> impl Strategy<Value = Vec<Event>> {
     let event = prop_oneof![
@@ -186,6 +253,7 @@ fn histories() -> impl Strategy<Value = Vec<Event>> {
         3 => (1..=WAIT_ROUNDS).prop_map(NextRounds),
         1 => prop::sample::select(vec![-600, -7, 3, 1500]).prop_map(StepClock),
         1 => (1..20u64).prop_map(Recover),
+        3 => prop::sample::select(vec![FillVoter, FillVoter, FreeVoter, DropVoterState, RecoverFromFullVoter]),
     ];
     let race = (0..RACES.len(), prop::collection::vec((0..16usize, event), 0..8)).prop_map(|(race, others)| {
         let mut events = [RACES[race].1, &[Delete, WAIT, Collect]].concat();

@@ -45,6 +45,13 @@ pub trait World: Send + Sync + 'static {
     fn is_stored_by_all_voters(&self, _group: GroupId, _index: u64) -> bool {
         false
     }
+    /// Whether this process leads the Raft group, and knows that `cairn recover` cannot undo its log up to `index`:
+    /// every voter has stored either the entries or a recovery floor.
+    fn survives_recovery(&self, group: GroupId, index: u64) -> bool {
+        self.is_stored_by_all_voters(group, index)
+    }
+    /// Requests a recovery floor from the voters that have no space for the log up to `index`. Does not wait for them.
+    fn request_recovery_floors(&self, _group: GroupId, _index: u64) {}
 
     /// Returns this node's cached copy of the space pressure (whether a disk is nearly full) that the root group last
     /// reported.

@@ -83,6 +83,7 @@ pub fn own(inner: &Inner) -> NodeReport {
         lagging: inner.replicas.lagging_voters(),
         expected_nodes: inner.options.bootstrap_expect.unwrap_or(0),
         stalled: inner.replicas.stalled_leaders(),
+        space_shortages: inner.replicas.space_shortages(),
         voters: inner.replicas.committed_voters(),
         unreached_by: inner.reachability.unreached_by(),
         tasks,

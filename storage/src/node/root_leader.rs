@@ -94,6 +94,7 @@ impl Leader {
         if planned.as_ref().is_some_and(|new| new.groups != map.groups)
             || super::report::has_metadata_directories(inner)
             || ClusterSpace::is_tight(inner, &overview)
+            || self.space.is_check_due()
         {
             let spaces = self.space.get(inner, &overview).await;
             planned = controller::plan_with_space(map, inner, spaces);

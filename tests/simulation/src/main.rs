@@ -31,7 +31,7 @@ fn main() -> ExitCode {
     machine::run(seed, arguments.verbose, move || {
         let mut plan = plan::Plan::draw(seed, arguments.overrides);
         if let Some(script) = arguments.script {
-            plan = plan.for_script(script.collects_early());
+            plan = plan.for_script(script.collects_early(), script.fills_disks());
         }
         scenario::run(plan, arguments.script)
     })

@@ -76,6 +76,9 @@ pub struct Overrides {
     /// Collect garbage early all the time, as every eighth seed does, with slow transfers, paused gateways and `recover`
     #[arg(long, conflicts_with = "grace")]
     early: bool,
+    /// Once fill small disks of unequal sizes with chunks and metadata, as every third seed does
+    #[arg(long)]
+    fill: bool,
 }
 
 #[derive(Debug)]
@@ -98,6 +101,8 @@ pub struct Plan {
     pub collects_early: bool,
     /// Whether a group once loses its majority for good.
     pub loses_majority: bool,
+    /// Whether the disks are once small, and fill up.
+    pub fills_disks: bool,
     pub grace: Duration,
     /// The grace time once all data is deleted, unless it is collected early. Most seeds shorten it, to leave more time
     /// for faults.
@@ -146,6 +151,7 @@ impl Plan {
             has_outage: random_ratio(1, 8),
             collects_early,
             loses_majority,
+            fills_disks: overrides.fill || seed % 3 == 2 && overrides.rounds.is_none(),
             grace: if collects_early { LONG_GRACE } else { grace },
             final_grace: if overrides.grace.is_some() || random_ratio(1, 5) { grace } else { Duration::from_secs(3) },
             // The survivor must remain a voter while it is down.
@@ -159,9 +165,9 @@ impl Plan {
     }
 
     /// Returns the fixed plan that scripts rely on.
-    pub fn for_script(self, collects_early: bool) -> Self {
+    pub fn for_script(self, collects_early: bool, fills_disks: bool) -> Self {
         Self {
-            nodes: 4,
+            nodes: if fills_disks { 3 } else { 4 },
             disks_per_node: 1,
             groups: 1,
             failures: 1,
@@ -171,6 +177,7 @@ impl Plan {
             has_short_logs: true,
             collects_early,
             loses_majority: false,
+            fills_disks,
             grace: if collects_early { LONG_GRACE } else { Duration::from_secs(30) },
             final_grace: Duration::from_secs(3),
             out_after: Duration::from_secs(600),
@@ -190,7 +197,7 @@ impl Plan {
         let least = Duration::from_millis(grace.manifests_ms() + grace.chunks_ms());
         if self.collects_early || self.faults.contains(&Fault::ClockStep) {
             Duration::ZERO
-        } else if self.faults.contains(&Fault::FullDisk) {
+        } else if self.fills_disks || self.faults.contains(&Fault::FullDisk) {
             least.min(EARLY_WAIT)
         } else {
             least

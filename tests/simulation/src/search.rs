@@ -19,9 +19,11 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 const PATH_LEN: usize = 64;
 
 /// The counters of rare paths, which `--coverage` requires.
-const RARE_PATHS: [&str; 30] = [
+const RARE_PATHS: [&str; 32] = [
     "cairn_raft_snapshots_installed_total",
     "cairn_raft_lease_waits_total",
+    "cairn_raft_recovery_floors_total",
+    "writes resumed after deletions",
     "cairn_read_cache_hits_total",
     "cairn_reads_hedged_total",
     "cairn_degraded_reads_total",

@@ -79,6 +79,16 @@ fn slow_transfers_keep_their_chunks_during_early_collection() {
     simulate("1 --script slow-transfers");
 }
 
+#[test]
+fn a_voter_without_space_for_a_snapshot_beside_its_state_is_replaced() {
+    simulate("1 --script snapshot-does-not-fit");
+}
+
+#[test]
+fn deleting_objects_frees_the_disk_of_a_voter_that_is_too_full_to_store_the_deletions() {
+    simulate("1 --script voter-is-full");
+}
+
 /// The suites recognize `in_full_` only within a module.
 mod early {
     use super::simulate;
@@ -91,6 +101,11 @@ mod early {
     #[test]
     fn in_full_objects_that_recover_brings_back_have_their_chunks() {
         simulate("1 --script recover-undoes-deletions");
+    }
+
+    #[test]
+    fn in_full_recover_refuses_a_full_voter_that_lacks_swept_deletions() {
+        simulate("1 --script full-voter-survives-alone");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use cairn_gateway_admin_types::usage::{SizeBound, SpaceHolder, SpaceKind};
 use cairn_storage_api::cluster::diagnosis::{Facts, Problem};
 use cairn_storage_api::cluster::space::{DiskSpace, Spaces};
 use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
-use cairn_storage_base::types::{DiskId, DiskState, Form, Level};
+use cairn_storage_base::types::{DiskState, Form, Level};
 
 /// A holder is named as a cause unless another is more than this many times larger.
 const MAX_RATIO: u64 = 4;
@@ -56,8 +56,8 @@ pub struct Analysis<'a> {
     facts: Facts<'a>,
     collects_early: bool,
     is_backup_running: bool,
-    /// The disks whose voters keep early collection waiting.
-    late_voters: Vec<DiskId>,
+    /// The problem of the voters that keep early collection waiting.
+    late_voters: Option<Problem>,
     file_systems: Vec<FileSystem>,
     chunk_bytes: u64,
     have_all_disks_reported: bool,
@@ -82,7 +82,7 @@ impl<'a> Analysis<'a> {
             }
         }
         let (collects_early, file_systems) = (level >= Level::V6, file_systems.into_values().collect());
-        let late_voters = if collects_early { facts.late_voters() } else { Vec::new() };
+        let late_voters = facts.blocked_collection(level);
         let chunk_bytes = spaces.chunk_bytes();
         Self {
             facts,
@@ -189,14 +189,7 @@ impl<'a> Analysis<'a> {
                 "Let the backup finish, or stop it. An interrupted backup counts for five more minutes.",
             ));
         }
-        if !self.late_voters.is_empty() {
-            let disks: Vec<String> = self.late_voters.iter().map(|disk| self.facts.describe(*disk)).collect();
-            problems.push(Problem::new(
-                "collection-blocked",
-                format!("Early garbage collection waits for voters that are down or lag, on {}.", disks.join(", ")),
-                "Bring them back. Until they catch up or are replaced, deleted data keeps its space for the grace time.",
-            ));
-        }
+        problems.extend(self.late_voters.clone());
         problems
     }
 
@@ -241,7 +234,7 @@ impl<'a> Analysis<'a> {
             }
             SpaceKind::Garbage if self.is_backup_running => "A running backup keeps the garbage until it ends.",
             SpaceKind::Garbage | SpaceKind::MarkedChunks | SpaceKind::UnreferencedChunks => {
-                match (self.collects_early, self.late_voters.is_empty()) {
+                match (self.collects_early, self.late_voters.is_none()) {
                     (true, true) => {
                         "Garbage that no object or download uses is freed on nearly full disks, or by `cairn gc run --now`."
                     }

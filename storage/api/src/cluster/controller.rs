@@ -11,7 +11,8 @@
 //! A healthy voter moves only if that spreads its group further, or else evens out the number of voters on the nodes,
 //! or else on the racks. Each move lowers a sum of squares without raising an earlier one, so the moves come to an end.
 //! Within a node, voters spread over the devices that hold the metadata, since several disks may share one.
-//! A voter also leaves a nearly full disk, and an even load never sends it to a disk on which it would not fit.
+//! A voter also leaves a nearly full disk, and an even load never sends it to a disk on which it would not fit. A
+//! voter or learner that has no space for its snapshot moves to a disk that has.
 //!
 //! # Invariants
 //! - A voter's health is tracked separately from that of its disk. Settings that decide when data is dropped or moved
@@ -269,13 +270,52 @@ impl<O: Observed> Planner<'_, O> {
             entry.replicas.iter().any(runs)
         };
         let may_join = |one: &&Joining| self.is_active(one.disk) && !self.is_lost(one.replica) && !is_in_use(one);
+        let may_join = |one: &&Joining| may_join(one) && !self.blocks_a_replacement(one);
         let (stay, go): (Vec<Joining>, Vec<Joining>) = entry.joining.iter().partition(may_join);
         entry.leaving.extend(go.iter().map(|joining| (joining.replica, joining.disk)));
         entry.joining = stay;
+        for at in 0..entry.joining.len() {
+            let Joining { replica, disk, replaces } = entry.joining[at];
+            if let Some(larger) = self.disk_for_refused_snapshot(&entry, (replica, disk), replaces) {
+                entry.leaving.push((replica, disk));
+                entry.joining[at] = Joining { replica: ids.take(), disk: larger, replaces };
+            }
+        }
         if entry.joining.is_empty() && entry.leaving.is_empty() {
             self.change(&mut entry, ids);
         }
         (entry != *self.entry).then_some(entry)
+    }
+
+    /// Whether a learner that cannot catch up would only move a sound voter, while another voter waits to be replaced.
+    fn blocks_a_replacement(&self, learner: &Joining) -> bool {
+        let is_sound = |(replica, disk): &&Voter| self.is_active(*disk) && !self.is_lost(*replica);
+        self.disks.spaces.refused_snapshot(self.entry.id, learner.replica).is_some() && {
+            let (sound, unsound): (Vec<Voter>, Vec<Voter>) = self.entry.replicas.iter().partition(is_sound);
+            !unsound.is_empty() && sound.iter().any(|(replica, _)| learner.replaces == Some(*replica))
+        }
+    }
+
+    /// Finds a disk for a member of `entry` that has no space for its snapshot, and `replaces` a voter if it is a
+    /// learner. The group must not become more crowded.
+    fn disk_for_refused_snapshot(
+        &self,
+        entry: &GroupEntry,
+        (member, disk): Voter,
+        replaces: Option<ReplicaId>,
+    ) -> Option<DiskId> {
+        let bytes = self.disks.spaces.refused_snapshot(entry.id, member)?;
+        let from = self.disks.topology.site(disk)?;
+        let members = entry.replicas.iter().copied().chain(entry.joining.iter().map(|one| (one.replica, one.disk)));
+        let staying: Vec<Voter> = members.filter(|(id, _)| *id != member && Some(*id) != replaces).collect();
+        let others = self.disks.sites(&staying);
+        let id = |site: Site| self.disks.topology.entry(site).id;
+        let fits = |to: &Site| {
+            entry.all().all(|(_, taken)| taken != id(*to)) && self.disks.spaces.fits_snapshot(bytes, id(*to))
+        };
+        let cost = |site| self.disks.cost(site, &others, Some(from));
+        let to = self.disks.cheapest(self.disks.with_space.iter().copied().filter(fits), cost)?;
+        (cost(to).crowding <= cost(from).crowding).then(|| id(to))
     }
 
     /// Plans a change to the group's voters. Call it only when no other such change is in progress.
@@ -291,11 +331,12 @@ impl<O: Observed> Planner<'_, O> {
             return;
         }
         let removed = self.removals(&good, &bad);
+        let find_space = |voter: &Voter| Some((voter.0, self.disk_for_refused_snapshot(self.entry, *voter, None)?));
         if !removed.is_empty() {
             entry.replicas.retain(|voter| !removed.contains(voter));
             entry.leaving = removed;
         } else if bad.is_empty()
-            && let Some((victim, disk)) = self.better_placement(&good)
+            && let Some((victim, disk)) = good.iter().find_map(find_space).or_else(|| self.better_placement(&good))
         {
             entry.joining.push(Joining { replica: ids.take(), disk, replaces: Some(victim) });
         }

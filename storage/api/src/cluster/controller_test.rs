@@ -474,3 +474,48 @@ fn voters_spread_over_the_metadata_devices_of_a_node() {
     assert_eq!(planned([1, 2, 3, 1, 2]), None);
     assert_eq!(planned([1, 1, 2, 2, 2]), None);
 }
+
+/// Returns disks with this many free mebibytes, where `member` of the root group has no space for 300.
+fn spaces_with_refused_snapshot(free_mib: &[u64], (replica, on): Voter) -> Spaces {
+    use crate::cluster::report::{SnapshotShortage, SpaceShortage};
+    use crate::cluster::space::DiskSpace;
+
+    let space = |(number, free): (u8, &u64)| {
+        let space =
+            DiskSpace { file_system: number.into(), capacity: 1 << 30, free: free << 20, ..DiskSpace::default() };
+        (NodeId(1), disk(number), space)
+    };
+    let snapshot = Some(SnapshotShortage { bytes: 300 << 20, missing_bytes: 1, fits_without_state: false });
+    let shortage = SpaceShortage { group: ROOT_GROUP, replica, disk: on, snapshot };
+    Spaces::of_disks((1..).zip(free_mib).map(space)).with_shortages([&shortage])
+}
+
+#[test]
+fn a_voter_or_learner_without_space_for_its_snapshot_moves_to_a_disk_that_has_it() {
+    let mut map = settled(cluster(&[1, 1, 1], 0), &Seen::default());
+    map.disks.extend([active(4, 1), active(5, 1)]);
+    let voter = *map.groups[0].replicas.iter().find(|(_, on)| *on == disk(2)).unwrap();
+    let learners = |map: &ClusterMap, free_mib: [u64; 5], member| {
+        let next = plan_with_space(map, &Seen::default(), &spaces_with_refused_snapshot(&free_mib, member))?;
+        Some(next.groups[0].joining.iter().map(|joining| (joining.disk, joining.replaces)).collect::<Vec<_>>())
+    };
+    assert_eq!(learners(&map, [900, 200, 900, 200, 200], voter), None);
+    assert_eq!(learners(&map, [900, 200, 900, 200, 900], voter), Some(vec![(disk(5), Some(voter.0))]));
+
+    let learner = Joining { replica: ReplicaId(77), disk: disk(4), replaces: Some(voter.0) };
+    map.groups[0].joining.push(learner);
+    assert_eq!(learners(&map, [900, 200, 900, 200, 200], (learner.replica, learner.disk)), None);
+    let moved = learners(&map, [900, 200, 900, 200, 900], (learner.replica, learner.disk));
+    assert_eq!(moved, Some(vec![(disk(5), Some(voter.0))]));
+}
+
+#[test]
+fn a_move_that_cannot_finish_makes_way_for_the_replacement_of_a_lost_voter() {
+    let mut map = settled(cluster(&[1, 1, 1], 0), &Seen::default());
+    map.disks.push(active(4, 1));
+    let [moved, lost, _] = map.groups[0].replicas[..] else { panic!("three voters") };
+    map.groups[0].joining.push(Joining { replica: ReplicaId(77), disk: disk(4), replaces: Some(moved.0) });
+    let seen = Seen { lost: [(ROOT_GROUP, lost.0)].into(), ..Seen::default() };
+    let spaces = spaces_with_refused_snapshot(&[900, 900, 900, 200], (ReplicaId(77), disk(4)));
+    assert_eq!(plan_with_space(&map, &seen, &spaces).unwrap().groups[0].leaving, [(ReplicaId(77), disk(4))]);
+}

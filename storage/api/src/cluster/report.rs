@@ -38,6 +38,8 @@ pub struct NodeReport {
     /// The voters that lag in the Raft groups which this node leads.
     pub lagging: Vec<LaggingVoter>,
     pub stalled: Vec<StalledLeader>,
+    /// The replicas of this node that cannot catch up for lack of space.
+    pub space_shortages: Vec<SpaceShortage>,
     /// The voters of the Raft groups which this node leads. Older releases omit them.
     pub voters: Vec<CommittedVoters>,
     /// The nodes that respond to this one, but cannot reach it.
@@ -87,6 +89,26 @@ pub struct LaggingVoter {
     pub entries: u64,
     /// For how long it has lagged.
     pub seconds: u64,
+}
+
+/// A voter or learner that refuses its leader's data for lack of space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpaceShortage {
+    pub group: GroupId,
+    pub replica: ReplicaId,
+    pub disk: DiskId,
+    /// `None` if the disk is too full for any data.
+    pub snapshot: Option<SnapshotShortage>,
+}
+
+/// A Raft snapshot that does not fit on its receiver's disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotShortage {
+    pub bytes: u64,
+    /// How much more free space the receiver needs.
+    pub missing_bytes: u64,
+    /// Whether the receiver's outdated state takes at least that much.
+    pub fits_without_state: bool,
 }
 
 /// What a disk's unfinished work consists of, under placement by ranges.

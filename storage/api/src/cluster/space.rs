@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use cairn_storage_base::types::{ClusterMap, DataLayout, DiskId, Form, MAX_CHUNK_LEN, NodeId};
+use cairn_storage_base::types::{ClusterMap, DataLayout, DiskId, Form, GroupId, MAX_CHUNK_LEN, NodeId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
-use super::report::NodeReport;
+use super::report::{NodeReport, SpaceShortage};
 use crate::status::Overview;
 
 /// The bounds of the headroom, which is otherwise a twentieth of the disk or half of its reserve.
@@ -72,6 +72,8 @@ pub struct Spaces {
     usable: HashMap<DiskId, u64>,
     /// The space of the separate metadata directories.
     metadata: HashMap<DiskId, DiskSpace>,
+    /// The size of the snapshot for which each of these replicas has no space.
+    refused_snapshots: HashMap<(GroupId, ReplicaId), u64>,
 }
 
 impl Spaces {
@@ -80,11 +82,34 @@ impl Spaces {
         let reports = reports.iter().filter(|report| is_up(report.node));
         let disks = reports.clone().flat_map(|report| &report.disks);
         let metadata = disks.filter_map(|disk| Some((disk.disk?, disk.metadata.as_ref()?.space)));
+        let shortages = reports.clone().flat_map(|report| &report.space_shortages);
         Self::of_disks(reports.flat_map(|report| {
             let up = report.disks.iter().filter(|disk| disk.down.is_none());
             up.filter_map(|disk| Some((report.node, disk.disk?, disk.space?)))
         }))
         .with_metadata(metadata)
+        .with_shortages(shortages)
+    }
+
+    /// Adds the replicas that have no space for a snapshot.
+    #[must_use]
+    pub fn with_shortages<'a>(self, shortages: impl IntoIterator<Item = &'a SpaceShortage>) -> Self {
+        let refused = shortages.into_iter().filter_map(|it| Some(((it.group, it.replica), it.snapshot?.bytes)));
+        Self { refused_snapshots: refused.collect(), ..self }
+    }
+
+    /// Returns the size of the snapshot that a replica needs, if it has no space for it.
+    pub fn refused_snapshot(&self, group: GroupId, replica: ReplicaId) -> Option<u64> {
+        self.refused_snapshots.get(&(group, replica)).copied()
+    }
+
+    pub fn has_refused_snapshots(&self) -> bool {
+        !self.refused_snapshots.is_empty()
+    }
+
+    /// Whether a disk is known to have space for a snapshot of `bytes`.
+    pub fn fits_snapshot(&self, bytes: u64, disk: DiskId) -> bool {
+        self.of_metadata(disk).or(self.of(disk)).is_some_and(|space| space.spare() >= i128::from(bytes))
     }
 
     /// Adds the space of the disks' separate metadata directories.

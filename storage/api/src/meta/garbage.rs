@@ -1,7 +1,7 @@
 //! Early garbage collection (cluster level 6), which frees deleted data within a minute, without trusting any clock.
 //!
 //! While something is to be collected, a group's leader divides the log into numbered *rounds*. It begins the next one
-//! when [`ROUND_TIME`] has passed and every voter has stored the entry that began the current one.
+//! when [`ROUND_TIME`] has passed and every voter has stored the entry that began the current one, or its floor.
 //!
 //! - An upload learns the round *before* it writes or touches its chunks, and commits them with that number. The commit
 //!   is rejected more than [`COMMIT_ROUNDS`] later. This is the *fence*.
@@ -15,11 +15,22 @@
 //!   the piece was noted, so the upload's write or touch came later still. It either preceded the deletion and prevented
 //!   it, or followed it and did not find the old piece.
 //!
-//! `cairn recover` may continue from any voter's log, which lacks at most the latest round. An accepted commit then
+//! `cairn recover` continues only from a voter's log that lacks at most the latest round. An accepted commit then
 //! carries at least `c + 2`, while at most `c + 1` had ever begun when the piece was noted, so the argument holds. The
 //! deletions that left the piece unreferenced precede round `c + 1`, so no such recovery undoes them. Salvaging a
 //! damaged log, or recovering from a former voter, can go further back, to objects whose chunks are gone.
 //!
+//! # Voters without space
+//! A full voter cannot store the entry, and may get space only from a sweep. From cluster level 7, it stores the entry's
+//! id instead, as its *recovery floor*, and `cairn recover` refuses a log that ends below its floor. So when a round
+//! begins, every voter has durably stored the previous round's entry or a floor that requires it, and any log that
+//! `recover` accepts has that entry. A floor only rises, and needs no clearing: it has no effect once the log has passed
+//! it. A voter whose state was deleted needs none. A voter that is down stores neither, so the rounds wait for it.
+//!
+//! The voter keeps its state and its vote. If it is the only survivor, the operator may accept the loss and recover from
+//! it, as from a salvaged log.
+//!
+//! # Other events
 //! Candidates exist only in memory, so a restart of the disk starts over. A commit in a format before level 6 counts as
 //! round 0. Moving a piece touches its replacement, which passes the protection on.
 //!
@@ -86,7 +97,7 @@ pub enum GarbageCommand {
     /// Asks the leader for [`WAIT_ROUNDS`] more rounds. Returns the current one.
     RequestRounds,
     /// Begins the round after `current`, or fails with `Rejection::PreconditionFailed` if that is not the current one.
-    /// The sender must know that every voter has stored [`Rounds::log_index`].
+    /// The sender must know that every voter has stored [`Rounds::log_index`], or that floor.
     NextRound { current: u64 },
     /// Asks the leader to collect all manifests that were deleted so far; see [`Rounds::requested_ms`].
     RequestCollection,

@@ -35,6 +35,8 @@ pub trait Simulator: Sync {
     fn file_system(&self, path: &Path) -> io::Result<(u64, FileSystem)>;
     /// Waits for as long as the disk that holds `path` takes to write and fsync `len` bytes.
     fn sync(&self, path: &Path, len: usize) -> io::Result<()>;
+    /// Records that the metadata database at `path` takes `bytes` of its disk.
+    fn set_database_size(&self, _path: &Path, _bytes: u64) {}
 }
 
 static SIMULATOR: OnceLock<&'static dyn Simulator> = OnceLock::new();
@@ -48,6 +50,13 @@ pub fn simulate(simulator: &'static dyn Simulator) {
 #[inline]
 pub fn is_simulated() -> bool {
     SIMULATOR.get().is_some()
+}
+
+/// Tells the simulator, if there is one, how many `bytes` of its disk the metadata database at `path` takes.
+pub fn simulate_database_size(path: &Path, bytes: u64) {
+    if let Some(simulator) = SIMULATOR.get() {
+        simulator.set_database_size(path, bytes);
+    }
 }
 
 /// Returns the number of CPUs that this process may use.

@@ -13,6 +13,8 @@ pub(crate) const PURGED: u8 = 3;
 /// The kind of record that holds the id of the last log entry. It is written atomically with that entry so that a lost
 /// log tail is detected.
 pub(crate) const PROMISED: u8 = 4;
+/// The kind of record that holds the replica's recovery floor. Written from cluster level 7.
+pub(crate) const RECOVERY_FLOOR: u8 = 5;
 
 const PREFIX_LEN: usize = 12;
 const STATE_LEN: usize = PREFIX_LEN + 1;

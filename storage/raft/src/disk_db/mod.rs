@@ -18,7 +18,9 @@ pub(crate) mod damage;
 pub(crate) mod keys;
 mod log_format;
 mod promise;
+mod recovery_floor;
 pub(crate) mod salvage;
+pub(crate) mod snapshot_space;
 mod tombstones;
 mod tuning;
 pub(crate) mod writer;
@@ -41,6 +43,8 @@ use tokio::sync::{Semaphore, watch};
 use self::ballast_use::BallastUse;
 use self::damage::Damage;
 use self::promise::RecentPromise;
+use self::recovery_floor::RecoveryFloors;
+use self::snapshot_space::SnapshotReservations;
 use self::tombstones::Tombstones;
 pub(crate) use self::tuning::largest_compaction;
 use self::writer::{Writer, WriterStatistics};
@@ -121,6 +125,10 @@ pub struct DiskDb {
     started_groups: Mutex<HashSet<GroupId>>,
     pub(crate) damage: Damage,
     pub(crate) ballast: BallastUse,
+    pub(crate) snapshot_reservations: SnapshotReservations,
+    /// Whether a group's whole state was deleted, and no compaction has returned its space yet.
+    pub(crate) has_dropped_state: AtomicBool,
+    recovery_floors: RecoveryFloors,
     tombstones: Tombstones,
 }
 
@@ -194,6 +202,9 @@ impl DiskDb {
             started_groups: Mutex::default(),
             damage,
             ballast: BallastUse::default(),
+            snapshot_reservations: SnapshotReservations::default(),
+            has_dropped_state: AtomicBool::new(false),
+            recovery_floors: RecoveryFloors::default(),
             tombstones: Tombstones::default(),
         }))
     }
@@ -283,9 +294,11 @@ impl DiskDb {
 
     /// Returns the size of the database's files. Blocks the thread.
     pub fn stored_bytes(&self) -> u64 {
-        // The size depends on the timing of RocksDB's threads, which a seed cannot reproduce.
+        // The files depend on the timing of RocksDB's threads, which a seed cannot reproduce.
         if runtime::is_simulated() {
-            return 0;
+            let bytes = self.names.iter().filter_map(|name| self.live_bytes(name, u64::MAX)).sum();
+            runtime::simulate_database_size(&self.path, bytes);
+            return bytes;
         }
         let files = fs::read_dir(self.path.join("db")).into_iter().flatten().flatten();
         files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum()

@@ -46,16 +46,6 @@ impl Lags {
 }
 
 impl Replicas {
-    /// Whether this process leads `group`, and every voter has durably stored the log up to `index`.
-    pub fn is_stored_by_all_voters(&self, group: GroupId, index: u64) -> bool {
-        leader_of(&self.inner.replicas(group)).is_some_and(|leader| {
-            leader.metrics(|metrics| {
-                let matched = |voter: ReplicaId| Some(metrics.replication.as_ref()?.get(&voter)?.as_ref()?.index());
-                metrics.membership_config.voter_ids().all(|voter| matched(voter) >= Some(index))
-            })
-        })
-    }
-
     /// Whether a replica is catching up by a snapshot of `group` from this process. Another leader would start over.
     pub fn is_sending_snapshot(&self, group: GroupId) -> bool {
         leader_of(&self.inner.replicas(group)).is_some_and(|leader| leader.log.holds().has_receiver())

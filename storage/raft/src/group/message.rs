@@ -77,6 +77,29 @@ pub(crate) enum Body {
     },
     /// An append that was sent before the previous one was acknowledged, from cluster level 6.
     PipelinedAppend(AppendV1),
+    /// A request about a member's free space, from cluster level 7.
+    Space(SpaceRequest),
+}
+
+/// A leader's request to a member that may lack the space to catch up.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) enum SpaceRequest {
+    /// Announces a snapshot of `bytes`, which are only an upper estimate unless `is_measured`.
+    OfferSnapshot { bytes: u64, is_measured: bool },
+    /// Tells a member to stop, so that it is replaced. The other voters have just `committed` this entry without it.
+    Resign { committed: LogIdV1 },
+    /// Tells the voter on `disk` to record that early garbage collection has passed the entry `floor`.
+    RaiseRecoveryFloor { disk: DiskId, floor: LogIdV1 },
+    /// Asks a member that refuses log entries whether a snapshot of `bytes` would fit in place of its state.
+    CheckSnapshot { bytes: u64 },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SpaceReply {
+    Accepted,
+    Declined,
+    /// The snapshot has not fitted for some time, but would fit in place of the member's state.
+    FitsWithoutState,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -103,6 +126,7 @@ pub(crate) enum Reply {
     Installing,
     Repair(RepairReply),
     SnapshotProgress(Progress),
+    Space(SpaceReply),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -289,6 +313,22 @@ impl Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_messages_of_level_7_keep_their_encoding() {
+        let entry = LogIdV1::from(&LogId::new(Vote::new(3, ReplicaId(4)).leader_id, 5));
+        let floor = [&[14, 2][..], &[9; 16], &[3, 4, 5]].concat();
+        let requests: [(SpaceRequest, &[u8]); 4] = [
+            (SpaceRequest::OfferSnapshot { bytes: 300, is_measured: true }, &[14, 0, 0xac, 2, 1]),
+            (SpaceRequest::Resign { committed: entry }, &[14, 1, 3, 4, 5]),
+            (SpaceRequest::RaiseRecoveryFloor { disk: DiskId([9; 16]), floor: entry }, &floor),
+            (SpaceRequest::CheckSnapshot { bytes: 7 }, &[14, 3, 7]),
+        ];
+        for (request, bytes) in requests {
+            assert_eq!(encode(&Body::Space(request)).unwrap()[1..], *bytes, "{request:?}");
+        }
+        assert_eq!(Reply::Space(SpaceReply::FitsWithoutState).encode()[1..], [16, 2]);
+    }
 
     #[test]
     fn the_messages_of_level_6_keep_their_encoding() {

@@ -8,6 +8,7 @@ mod membership;
 pub(crate) mod message;
 pub(crate) mod network;
 mod pipeline;
+mod preparation;
 mod read;
 pub(crate) mod repair;
 pub(crate) mod replica;

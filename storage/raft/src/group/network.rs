@@ -149,6 +149,11 @@ impl Connection {
         self.registry.upgrade()?.replicas(self.group).iter().find(|sender| sender.disk.disk() == self.from).cloned()
     }
 
+    async fn is_snapshot_accepted(&self) -> bool {
+        let Some((registry, sender)) = self.registry.upgrade().zip(self.sender()) else { return false };
+        registry.offer_snapshot(&sender, (self.target, self.disk)).await
+    }
+
     async fn send(
         &self,
         transport: &dyn RemoteTransport,
@@ -320,9 +325,15 @@ impl RaftNetworkV2<Consensus> for Connection {
         });
         let (disk, hold, level, budget) = found.ok_or_else(|| unreachable("the sending replica is not running"))?;
         let mut transfer = Transfer::new(&*self, level >= Level::V6, &budget, hold);
+        let sent = async {
+            if level >= Level::V7 && !self.is_snapshot_accepted().await {
+                return Err(SendError::Aborted("the receiver has not accepted the snapshot".to_owned()));
+            }
+            transfer.run(frames, vote, &meta).await
+        };
         let result = tokio::select! {
             closed = cancel => return Err(closed.into()),
-            result = Box::pin(transfer.run(frames, vote, &meta)) => result,
+            result = Box::pin(sent) => result,
         };
         let Statistics { frames, bytes, sent_bytes, round_trips, resumptions } = transfer.statistics;
         match result {

@@ -257,6 +257,9 @@ async fn raft_records(cluster: ClusterId, replica: &Replica) -> io::Result<Vec<R
         (keys::PURGED, codec::encode_log_id(bounds.last_purged_log_id.as_ref())?),
         (keys::PROMISED, codec::encode_log_id(bounds.last_log_id.as_ref())?),
     ];
+    if let Some(floor) = replica.disk.recovery_floor(group, replica.id)? {
+        records.push((keys::RECOVERY_FLOOR, codec::encode_log_id(Some(&floor))?));
+    }
     if let Some(vote) = log.vote() {
         records.push((keys::VOTE, codec::encode_vote(&vote)?));
     }

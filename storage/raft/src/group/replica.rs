@@ -20,7 +20,7 @@ use super::export::Exports;
 use super::heartbeat::HeartbeatState;
 use super::read::ReadRounds;
 use super::snapshot::receive::SnapshotReceiver;
-use super::space::SpaceLevels;
+use super::space::{PeerFloors, Shortage, SpaceLevels, StateSize};
 use crate::apply_gate::ApplyGate;
 use crate::consensus::{Consensus, LogId, StoredMembership};
 use crate::disk_db::DiskDb;
@@ -52,6 +52,11 @@ pub(crate) struct Replica {
     /// The last entry whose commands may have been rejected because of damage on this disk; see `StateMachine`.
     pub(crate) unrepeatable: Arc<AtomicU64>,
     pub(crate) receiver: SnapshotReceiver,
+    pub(super) shortage: Shortage,
+    pub(super) state_size: StateSize,
+    /// Held while this leader checks whether its starved members should resign.
+    pub(super) checking_starved: Arc<tokio::sync::Mutex<()>>,
+    pub(super) peer_floors: PeerFloors,
     pub(super) exports: Arc<Exports>,
     pub(crate) stopped: AtomicBool,
     pub(crate) tasks: ReplicaTasks,
@@ -80,7 +85,7 @@ impl Replica {
         &self,
         request: AppendEntriesRequest<Consensus>,
     ) -> io::Result<AppendEntriesResponse<Consensus>> {
-        self.check_space_for_append(&request)?;
+        self.check_space_for_append(&request).inspect_err(|_| self.shortage.note_full_disk())?;
         let reply = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         if reply.is_success() {
             self.pulse.hear();

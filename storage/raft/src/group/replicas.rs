@@ -6,7 +6,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_storage_api::meta::StoreError;
 use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, Level, ReplicaId};
@@ -18,6 +17,7 @@ use tokio::task::AbortHandle;
 use super::heartbeat::{self, HeartbeatState};
 use super::network::{Connections, RemoteTransport};
 use super::pipeline::flow::Budget;
+use super::preparation::Preparation;
 use super::read::ReadRounds;
 use super::replica::{Ended, Replica, ReplicaStatus};
 use super::snapshot::receive::SnapshotReceiver;
@@ -28,13 +28,12 @@ use crate::consensus::codec::{self, ReplicaRecord};
 use crate::disk_db::writer::Change;
 use crate::disk_db::{DiskDb, keys};
 use crate::lease::LEADER_LEASE;
-use crate::log_store::Log;
 use crate::proposer::Proposer;
 use crate::reader::Reader;
 use crate::replica_tasks::ReplicaTasks;
 use crate::round_trips::RoundTrips;
 use crate::settings::Settings;
-use crate::state_machine::{Raft, StateMachine};
+use crate::state_machine::Raft;
 use crate::store::Stores;
 
 /// Why a replica was not started. Nothing was changed.
@@ -138,6 +137,14 @@ impl Inner {
 
     pub(crate) fn has_disk(&self, disk: DiskId) -> bool {
         self.disks.lock().contains_key(&disk)
+    }
+
+    pub(crate) fn disk(&self, disk: DiskId) -> Option<Arc<DiskDb>> {
+        self.disks.lock().get(&disk).map(|tasks| tasks.db.clone())
+    }
+
+    pub(crate) fn has_ended(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.ended.lock().contains_key(&(group, replica))
     }
 
     pub(crate) fn members(&self, group: GroupId) -> Arc<[(ReplicaId, DiskId)]> {
@@ -293,6 +300,10 @@ impl Replicas {
             gate,
             unrepeatable,
             receiver: SnapshotReceiver::default(),
+            shortage: Default::default(),
+            state_size: Default::default(),
+            checking_starved: Arc::default(),
+            peer_floors: Default::default(),
             exports: Arc::default(),
             stopped: AtomicBool::new(false),
             rooms: self.inner.rooms.clone(),
@@ -368,6 +379,7 @@ impl Replicas {
         let cluster = self.inner.cluster;
         runtime::spawn_blocking(move || {
             stores.open(db.database().clone(), group).and_then(|store| store.wipe()).map_err(io::Error::other)?;
+            db.note_dropped_state();
             let record = codec::encode_replica(&ReplicaRecord { cluster, group, replica, retired: true })?;
             let state = |kind| keys::state(group, replica, kind);
             let mut changes = vec![
@@ -377,7 +389,7 @@ impl Replicas {
                     to: keys::entry(group, replica, u64::MAX),
                 },
             ];
-            let kinds = [keys::VOTE, keys::COMMITTED, keys::PURGED, keys::PROMISED];
+            let kinds = [keys::VOTE, keys::COMMITTED, keys::PURGED, keys::PROMISED, keys::RECOVERY_FLOOR];
             changes.extend(kinds.map(|kind| Change::DeleteState { key: state(kind) }));
             Ok(db.writer().write(changes, true))
         })
@@ -480,86 +492,6 @@ async fn close(db: Arc<DiskDb>, close: fn(&DiskDb)) {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%disk, %error, "failed to close the metadata database"),
         Err(_) => tracing::error!(%disk, "closing the metadata database timed out; abandoning it"),
-    }
-}
-
-/// The blocking part of starting a replica.
-struct Preparation {
-    db: Arc<DiskDb>,
-    cluster: ClusterId,
-    group: GroupId,
-    replica: ReplicaId,
-    origin: Origin,
-    settings: Settings,
-    stores: Arc<dyn Stores>,
-}
-
-type Prepared = (Log, StateMachine, Arc<dyn crate::store::StateMachineStore>);
-
-impl Preparation {
-    fn run(self) -> Result<Prepared, StartError> {
-        let Self { group, replica, .. } = self;
-        let failed = |error: &dyn std::error::Error| StartError::Failed { group, replica, why: error.to_string() };
-        let known = self.check_record()?;
-        let log = Log::open(self.db.clone(), group, replica, &self.settings).map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => StartError::Lost { group, replica, why: error.to_string() },
-            _ => failed(&error),
-        })?;
-        let broken = |error: StoreError| match error {
-            StoreError::Disk(why) => StartError::Failed { group, replica, why },
-            StoreError::State(why) => StartError::Broken { group, replica, why },
-        };
-        let store = self.stores.open(self.db.database().clone(), group).map_err(broken)?;
-        if self.origin == Origin::New {
-            if !log.is_empty() {
-                return Err(self.refused("it is not new: it has voted or has log entries"));
-            }
-            // Remove leftovers of an interrupted start or of a retired replica.
-            store.wipe().map_err(broken)?;
-        }
-        if !known {
-            self.write_record().map_err(|error| failed(&error))?;
-        }
-        let machine = StateMachine::open(self.db.clone(), store.clone()).map_err(broken)?;
-        Ok((log, machine, store))
-    }
-
-    fn refused(&self, why: &str) -> StartError {
-        StartError::Refused { group: self.group, replica: self.replica, why: why.to_owned() }
-    }
-
-    /// Returns whether the disk has this replica's identity record. Fails if the disk's records forbid starting it.
-    fn check_record(&self) -> Result<bool, StartError> {
-        let Self { group, replica, .. } = *self;
-        let lost = |why: String| StartError::Lost { group, replica, why };
-        self.db.check_cluster(self.cluster).map_err(|error| self.refused(&error.to_string()))?;
-        let records =
-            self.db.replicas().map_err(|error| StartError::Failed { group, replica, why: error.to_string() })?;
-        let mut own = None;
-        for record in records.into_iter().filter(|record| record.group == group) {
-            if record.replica == replica {
-                own = Some(record);
-            } else if !record.retired {
-                return Err(self.refused(&format!("replica {} of the group is on this disk", record.replica)));
-            } else if record.replica > replica {
-                return Err(self.refused(&format!("a newer replica ({}) has since used this disk", record.replica)));
-            }
-        }
-        match (own, self.origin) {
-            (Some(record), _) if record.retired => {
-                Err(self.refused("it was retired (deleted after it left the group)"))
-            }
-            (Some(_), _) => Ok(true),
-            (None, Origin::New) => Ok(false),
-            (None, Origin::Existing) => Err(lost("the disk has no record of it".to_owned())),
-        }
-    }
-
-    fn write_record(&self) -> io::Result<()> {
-        let Self { cluster, group, replica, .. } = *self;
-        let value = codec::encode_replica(&ReplicaRecord { cluster, group, replica, retired: false })?;
-        let change = Change::PutState { key: keys::state(group, replica, keys::RECORD), value };
-        runtime::block_on(self.db.writer().write(vec![change], true))
     }
 }
 

@@ -312,6 +312,9 @@ impl Replicas {
         if cluster != self.inner.cluster {
             return Reply::Refused(format!("the message is for another cluster ({cluster})"));
         }
+        if let Body::Space(request) = message.body {
+            return Box::pin(self.inner.serve_space_request(group, replica, request)).await;
+        }
         let replicas = self.inner.replicas(group);
         let Some(target) = replicas.iter().find(|candidate| candidate.id == replica) else {
             return Reply::Refused(format!("replica {replica} of group {group} does not run here"));

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 use cairn_storage_base::{runtime, timer};
 
-use super::replica::Replica;
+use super::replica::{Ended, Replica};
 use super::replicas::Inner;
 use super::space::SpaceLevel;
 use crate::retention::LogUsage;
@@ -35,15 +35,17 @@ pub(crate) async fn run(inner: Weak<Inner>) {
             if round.is_multiple_of(ROUNDS_PER_METRICS) {
                 publish(&replica);
             }
-            if let Some(ended) = replica.has_ended() {
-                let why = &ended.why;
-                tracing::error!(group = %replica.group, replica = %replica.id, why, "replica stopped unexpectedly");
+            let failed = replica.has_ended().inspect(|Ended { group, replica, why, .. }| {
+                tracing::error!(%group, %replica, why, "replica stopped unexpectedly");
+            });
+            if let Some(ended) = failed.or_else(|| replica.resignation()) {
                 inner.note_ended(ended);
                 inner.stop_replicas(|candidate| std::ptr::eq(candidate, &*replica)).await;
             } else {
                 // Keep logs shorter on a disk that is short of space.
                 let short = inner.rooms.of(replica.disk.disk()) != SpaceLevel::Ample;
                 purge_if_too_long(&replica, if short { &tight } else { &inner.settings }, short).await;
+                inner.check_starved_members(&replica);
                 replica.receiver.remove_abandoned();
                 replica.log.age_cache();
                 note_leader(&replica, &mut leaders);

@@ -69,7 +69,10 @@ impl Leader {
         if !rounds.is_active() {
             return Ok(wanted_ms.is_some() && client.submit(group, garbage::RequestRounds {}).await?.is_ok());
         }
-        let mut has_work = world.is_stored_by_all_voters(group, rounds.log_index);
+        let mut has_work = world.survives_recovery(group, rounds.log_index);
+        if !has_work {
+            world.request_recovery_floors(group, rounds.log_index);
+        }
         if has_work
             && began.elapsed() >= ROUND_TIME
             && let Ok(next) = client.submit(group, garbage::NextRound { current }).await?

@@ -457,6 +457,14 @@ impl World for View {
         self.inner.replicas.is_stored_by_all_voters(group, index)
     }
 
+    fn survives_recovery(&self, group: GroupId, index: u64) -> bool {
+        self.inner.replicas.survives_recovery(group, index)
+    }
+
+    fn request_recovery_floors(&self, group: GroupId, index: u64) {
+        self.inner.replicas.request_recovery_floors(group, index);
+    }
+
     fn pressure(&self) -> &Mutex<Pressure> {
         &self.inner.pressure
     }

@@ -25,7 +25,7 @@ use cairn_storage_net::cluster::peers::SavedState;
 use cairn_storage_net::cluster::recovery::Recovery;
 pub use cairn_storage_net::cluster::recovery::SoleVoter;
 use cairn_storage_net::cluster::{Claim, Founding, Identity, Sibling, claim};
-use cairn_storage_raft::{LEADER_LEASE, ReplicaView, knowledge, make_only_voter};
+use cairn_storage_raft::{LEADER_LEASE, ReplicaView, is_below_recovery_floor, knowledge, make_only_voter};
 use futures::future::BoxFuture;
 use peers::{Peers, RemoteVoter};
 pub use salvage::{Salvage, Salvaging};
@@ -79,6 +79,9 @@ pub struct Recovering {
     disks: Vec<Arc<LocalDisk>>,
     /// The disks whose metadata cannot be opened, with the reasons.
     damaged: Vec<(DiskId, String)>,
+    /// The groups whose survivor is below its recovery floor.
+    behind_collection: Vec<GroupId>,
+    accepts_data_loss: bool,
 }
 
 /// A local replica and the state of its log.
@@ -148,7 +151,15 @@ impl Recovering {
         };
         let (disks, damaged) = blocking(open).await??;
         let kept = kept.filter(|kept| kept.map.cluster == identity.cluster);
-        let mut recovering = Self { plan: Plan::default(), begun, kept, disks, damaged };
+        let mut recovering = Self {
+            plan: Plan::default(),
+            begun,
+            kept,
+            disks,
+            damaged,
+            behind_collection: Vec::new(),
+            accepts_data_loss: false,
+        };
         match recovering.build_plan(&identity, secret.as_ref()).await {
             Ok(plan) => {
                 recovering.plan = plan;
@@ -166,11 +177,35 @@ impl Recovering {
         &self.plan
     }
 
+    /// Returns the groups whose survivor had no space for deletions whose chunks may have been swept since. Those objects
+    /// would come back without their data, so [`Self::go`] requires [`Self::accept_data_loss`] if there are any.
+    pub fn groups_behind_collection(&self) -> &[GroupId] {
+        &self.behind_collection
+    }
+
+    /// Allows the recovery of [`Self::groups_behind_collection`].
+    pub fn accept_data_loss(&mut self) {
+        self.accepts_data_loss = true;
+    }
+
+    /// Checks that the plan may be executed.
+    ///
+    /// # Errors
+    /// There are [`Self::groups_behind_collection`], and their loss was not accepted.
+    pub fn check_data_loss(&self) -> Result<(), StartError> {
+        let Some(group) = self.behind_collection.first().filter(|_| !self.accepts_data_loss) else { return Ok(()) };
+        Err(refusal(format!(
+            "the surviving voter of group {group} had no space to catch up, and garbage collection went on without it. \
+             Objects that were deleted or overwritten since would come back without their data. Recover from another \
+             voter if one is left; otherwise repeat this command with --accept-data-loss"
+        )))
+    }
+
     /// Executes the plan. The node's next start with the same directories updates the cluster map. An interrupted
     /// recovery resumes if it is planned and executed again.
     ///
     /// # Errors
-    /// A disk cannot be read or written.
+    /// A disk cannot be read or written, or [`Self::check_data_loss`] fails.
     #[inline(never)]
     pub fn go(self) -> BoxFuture<'static, Result<(), StartError>> {
         Box::pin(self.go_unboxed())
@@ -230,6 +265,7 @@ impl Recovering {
             }
         }
         let mut may_survive_elsewhere = false;
+        let mut behind_collection = Vec::new();
         let groups: BTreeSet<GroupId> =
             map.groups.iter().map(|group| group.id).chain(replicas.keys().copied()).collect();
         for group in groups {
@@ -284,6 +320,10 @@ impl Recovering {
                     RemoteVoter::Alive | RemoteVoter::ReplicaLost => {}
                 }
             }
+            let db = survivor.disk.db.clone();
+            let replica = survivor.replica;
+            let is_behind = blocking(move || is_below_recovery_floor(db, group, replica)).await?;
+            behind_collection.extend(is_behind.map_err(|error| refusal(error.to_string()))?.then_some(group));
             let voters = u32::try_from(voters.len()).unwrap_or(u32::MAX);
             plan.alone.push(SoleVoter { group, replica: survivor.replica, disk: survivor.disk.id(), voters });
             plan.survivors.insert(group, state);
@@ -305,6 +345,7 @@ impl Recovering {
         plan.lost_nodes = map.nodes.iter().filter(|node| lost_nodes.contains(&node.id)).cloned().collect();
         let with_node = |disk: DiskId| Some((disk, map.node(other_node(disk)?)?.clone()));
         plan.lost_disks = lost_disks.into_iter().filter_map(with_node).collect();
+        self.behind_collection = behind_collection;
         Ok(plan)
     }
 
@@ -349,6 +390,7 @@ impl Recovering {
     }
 
     async fn write(&self) -> Result<(), StartError> {
+        self.check_data_loss()?;
         let left_out: Vec<DiskId> = self.plan.left_out.iter().map(|sibling| sibling.disk).collect();
         let is_lost = |node: NodeId| self.plan.lost_nodes.iter().any(|lost| lost.id == node);
         let disks = self.kept.iter().flat_map(|kept| &kept.map.disks).filter(|disk| disk.state != DiskState::Removed);

@@ -50,6 +50,7 @@ pub async fn watch(inner: Arc<Inner>) {
         }
         let mut rooms = others.clone();
         let (mut any_starved, mut is_far) = (false, true);
+        let shortages = inner.replicas.space_shortages();
         for disk in inner.local_disks() {
             disk.store.set_reserve(disk.reserve());
             let room = SpaceLevel::of(disk.writable_bytes(), disk.reserve());
@@ -57,7 +58,12 @@ pub async fn watch(inner: Arc<Inner>) {
             rooms.insert(disk.id(), room);
             is_far &= disk.store.is_far_from_full() && free.saturating_sub(reserve) >= FAR_FROM_RESERVE;
             any_starved |= room == SpaceLevel::Starved;
-            tasks.entry(disk.id()).or_default().maintain(&disk, SpaceLevel::of(free, reserve), free);
+            let lacks_space_for_snapshot = shortages.iter().any(|it| it.disk == disk.id() && it.snapshot.is_some());
+            let metadata_level = match SpaceLevel::of(free, reserve) {
+                SpaceLevel::Ample if lacks_space_for_snapshot => SpaceLevel::Short,
+                level => level,
+            };
+            tasks.entry(disk.id()).or_default().maintain(&disk, metadata_level, free);
         }
         inner.replicas.set_rooms(rooms);
         if any_starved {

@@ -1,10 +1,11 @@
 //! Disks. Segments are in memory, where a power cut loses or tears their unsynced pages. All other files, such as
 //! RocksDB's, are real; they share the disk's latency and errors only for the Raft log and the health probe.
+//! Metadata takes the space of its live records and of incoming snapshots.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -40,6 +41,8 @@ pub struct Disk {
     speed: Speed,
     segments: Mutex<SimDisk>,
     busy_until: Mutex<Duration>,
+    /// The size of the metadata database, which its node reports every few seconds.
+    pub database_bytes: AtomicU64,
     pub faults: Mutex<Faults>,
 }
 
@@ -49,6 +52,8 @@ pub struct Faults {
     pub hung_until: Duration,
     /// The free space that another program has left.
     pub free: Option<u64>,
+    /// The capacity of a small disk.
+    pub capacity: Option<u64>,
     pub is_dead: bool,
 }
 
@@ -58,7 +63,8 @@ pub fn mount(host: HostId, path: PathBuf, speed: Speed) -> &'static Disk {
     std::fs::create_dir(&path).expect("a directory");
     let (mut disks, segments) = (DISKS.lock(), Mutex::new(SimDisk::new(rand::random())));
     let (number, busy_until, faults) = (disks.len(), Mutex::default(), Mutex::default());
-    disks.push(Box::leak(Box::new(Disk { number, host, path, speed, segments, busy_until, faults })));
+    let database_bytes = AtomicU64::new(0);
+    disks.push(Box::leak(Box::new(Disk { number, host, path, speed, segments, busy_until, database_bytes, faults })));
     disks[number]
 }
 
@@ -86,10 +92,26 @@ impl Disk {
         self.faults.lock().is_dead
     }
 
+    /// Returns the bytes of the chunks and the metadata.
+    pub fn used(&self) -> u64 {
+        self.segments().occupied() + self.database_bytes.load(Relaxed)
+    }
+
+    fn spooled_bytes(&self) -> u64 {
+        let spools = std::fs::read_dir(self.path.join("meta/incoming")).into_iter().flatten().flatten();
+        spools.filter_map(|spool| spool.metadata().ok()).map(|spool| spool.len()).sum()
+    }
+
     pub fn file_system(&self) -> io::Result<(u64, FileSystem)> {
-        let usable = if ARE_NEARLY_FULL.load(Relaxed) { NEARLY_FULL } else { CAPACITY };
-        let free_bytes = self.faults.lock().free.unwrap_or_else(|| usable - self.segments().occupied());
-        Ok((self.number as u64, FileSystem { capacity_bytes: CAPACITY, free_bytes, free_inodes: None }))
+        let faults = *self.faults.lock();
+        let usable = match faults.capacity {
+            Some(capacity) => capacity.saturating_sub(self.spooled_bytes()),
+            None if ARE_NEARLY_FULL.load(Relaxed) => NEARLY_FULL,
+            None => CAPACITY,
+        };
+        let free_bytes = faults.free.unwrap_or_else(|| usable.saturating_sub(self.used()));
+        let capacity_bytes = faults.capacity.unwrap_or(CAPACITY);
+        Ok((self.number as u64, FileSystem { capacity_bytes, free_bytes, free_inodes: None }))
     }
 
     /// Blocks the calling thread while the disk transfers `len` bytes.
@@ -137,7 +159,8 @@ impl SegmentDir for Directory {
     }
 
     fn space(&self) -> io::Result<Space> {
-        Ok(Space { capacity: CAPACITY, free: self.0.file_system()?.1.free_bytes })
+        let (_, file_system) = self.0.file_system()?;
+        Ok(Space { capacity: file_system.capacity_bytes, free: file_system.free_bytes })
     }
 }
 

@@ -12,6 +12,7 @@ mod threads;
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 use std::time::Duration;
 
@@ -44,6 +45,10 @@ impl Simulator for Machine {
 
     fn sync(&self, path: &Path, len: usize) -> io::Result<()> {
         disk::at(path)?.access(len)
+    }
+
+    fn set_database_size(&self, path: &Path, bytes: u64) {
+        disk::at(path).expect("a mounted disk").database_bytes.store(bytes, Relaxed);
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod early;
 mod faults;
+mod full_disks;
 mod lost_majority;
 mod objects;
 mod operator;
@@ -89,6 +90,7 @@ enum Round {
     WithoutFaults,
     PausedGateway,
     LostMajority,
+    FullDisks,
 }
 
 impl Round {
@@ -104,6 +106,9 @@ impl Round {
             rounds.push(if plan.loses_majority { Self::LostMajority } else { Self::PausedGateway });
             rounds.shuffle(&mut rand::rng());
         }
+        if plan.fills_disks {
+            rounds.insert(rand::random_range(0..=rounds.len()), Self::FullDisks);
+        }
         rounds.extend(plan.has_outage.then_some(Self::Outage));
         rounds
     }
@@ -115,6 +120,7 @@ impl Round {
             Self::WithoutFaults => early::without_faults(cluster).boxed(),
             Self::PausedGateway => early::pause_gateway(cluster).boxed(),
             Self::Script(script) => return scripts::run(cluster, *script).await,
+            Self::FullDisks => return full_disks::run(cluster).await,
             Self::Outage => return outage(cluster).await,
             Self::LostMajority => {
                 return lost_majority::run(cluster, seconds(30.0..100.0), seconds(0.0..pick(&[8.0, 100.0]))).await;

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::early::{self, Trigger};
 use super::faults::inject;
 use super::transfers::{self, PausePoint, PausedUpload};
-use super::{LOAD, lost_majority, must, objects};
+use super::{LOAD, full_disks, lost_majority, must, objects};
 use crate::check::availability::{self, FAILOVER};
 use crate::check::pieces;
 use crate::check::status::{self, list};
@@ -38,18 +38,26 @@ pub enum Script {
     SlowTransfers,
     DuplicateUploads,
     RecoverUndoesDeletions,
+    SnapshotDoesNotFit,
+    VoterIsFull,
+    FullVoterSurvivesAlone,
 }
 
 impl Script {
+    /// Whether the cluster has only three nodes, so that no voter can move to another disk.
+    pub fn fills_disks(self) -> bool {
+        matches!(self, Self::SnapshotDoesNotFit | Self::VoterIsFull | Self::FullVoterSurvivesAlone)
+    }
+
     pub fn collects_early(self) -> bool {
         matches!(
             self,
             Self::CommitAfterSweep | Self::SlowTransfers | Self::DuplicateUploads | Self::RecoverUndoesDeletions
-        )
+        ) || self.fills_disks()
     }
 }
 
-/// Runs a script on a healthy cluster of four nodes, which must then recover.
+/// Runs a script on a healthy cluster, which must then recover.
 pub async fn run(cluster: &'static Cluster, script: Script) {
     availability::waive();
     match script {
@@ -66,11 +74,14 @@ pub async fn run(cluster: &'static Cluster, script: Script) {
         Script::SlowTransfers => on_full_disks(cluster, slow_transfers(cluster).boxed()).await,
         Script::DuplicateUploads => on_full_disks(cluster, duplicate_uploads(cluster).boxed()).await,
         Script::RecoverUndoesDeletions => recover_undoes_deletions(cluster).boxed().await,
+        Script::SnapshotDoesNotFit => full_disks::snapshot_does_not_fit(cluster).boxed().await,
+        Script::VoterIsFull => full_disks::voter_is_full(cluster).boxed().await,
+        Script::FullVoterSurvivesAlone => full_disks::full_voter_survives_alone(cluster).boxed().await,
     }
 }
 
 /// Returns the nodes: a group's leader, its other voters, and then the rest.
-async fn by_role(cluster: &'static Cluster, group: usize) -> Vec<Member> {
+pub(super) async fn by_role(cluster: &'static Cluster, group: usize) -> Vec<Member> {
     let group = &cluster.admin("GET", "status").await.expect("a status")["groups"][group];
     let mut nodes = cluster.nodes();
     nodes.sort_by_cached_key(|node| {

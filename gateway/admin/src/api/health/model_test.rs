@@ -431,3 +431,25 @@ fn a_memory_shortage_names_the_process_and_its_settings_and_leaves_the_cluster_h
     assert!(node.cause.contains("node b:9100") && node.cause.contains("peer_chunks"));
     assert!(node.action.contains("`--memory`") && !node.action.contains("--body-pool"));
 }
+
+#[test]
+fn a_voter_without_space_is_named_and_blocks_collection_only_below_level_7() {
+    use cairn_storage_api::cluster::report::{SnapshotShortage, SpaceShortage};
+
+    let status_at = |level| {
+        when_full(SpaceUsage::default(), |seen| {
+            seen.level = level;
+            let lag = LaggingVoter { group: GroupId(1), replica: ReplicaId(1), entries: 9, seconds: 5 };
+            let snapshot = Some(SnapshotShortage { bytes: GIB, missing_bytes: 5 << 20, fits_without_state: false });
+            let shortage = SpaceShortage { group: lag.group, replica: lag.replica, disk: disk(1), snapshot };
+            seen.reports[0].lagging.push(lag);
+            seen.reports[0].space_shortages.push(shortage);
+        })
+    };
+    let status = status_at(Level::V7);
+    assert_reports(&status, "voter-needs-space", "A snapshot of 1024 MiB needs 5 MiB more.");
+    assert!(!kinds(&status).contains(&"collection-blocked") && !kinds(&status).contains(&"voter-lagging"));
+    let status = status_at(Level::V6);
+    assert_reports(&status, "collection-blocked", "`cairn upgrade finish`");
+    assert!(status.problems.iter().all(|problem| !problem.action.contains("Bring")), "every disk is up");
+}

@@ -172,19 +172,21 @@ pub(super) fn shell_word(path: &str) -> String {
     if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
-fn name(groups: impl ExactSizeIterator<Item = GroupId>) -> String {
+pub(super) fn name(groups: impl ExactSizeIterator<Item = GroupId>) -> String {
     let noun = if groups.len() == 1 { "group" } else { "groups" };
     format!("metadata {noun} {}", join(groups))
 }
 
 /// Returns the problems of voters that have stopped although their disks are up. Lost voters of a group that does not
-/// respond are omitted, because [`unavailable`] reports them.
+/// respond are omitted, because [`unavailable`] reports them. So are those whose replacement is reported to lack space.
 pub(super) fn voters(facts: &Facts<'_>) -> Vec<Problem> {
     let mut stopped: BTreeMap<(DiskId, bool, &str), Vec<GroupId>> = BTreeMap::new();
     for group in &facts.map().groups {
+        let is_reported = facts.unavailable.contains(&group.id)
+            || group.joining.iter().any(|learner| facts.lacks_space(group.id, learner.replica));
         for (replica, disk) in group.all() {
             if let Some(ended) = facts.ended(group.id, replica, disk)
-                && (ended.broken || !facts.unavailable.contains(&group.id))
+                && (ended.broken || !is_reported)
             {
                 stopped.entry((disk, ended.broken, &ended.why)).or_default().push(group.id);
             }
@@ -224,10 +226,10 @@ pub(super) fn stalled(facts: &Facts<'_>) -> Vec<Problem> {
     problems.collect()
 }
 
-/// Returns a problem for each disk that is up and has voters that lag.
+/// Returns a problem for each disk that is up and has voters that lag, unless they are reported to lack space.
 pub(super) fn lagging(facts: &Facts<'_>) -> Vec<Problem> {
     let mut disks: BTreeMap<DiskId, Vec<&LaggingVoter>> = BTreeMap::new();
-    for lag in facts.lagging() {
+    for lag in facts.lagging().filter(|lag| !facts.lacks_space(lag.group, lag.replica)) {
         let mut voters = facts.map().group(lag.group).into_iter().flat_map(|group| &group.replicas);
         let found = voters.find(|one| one.0 == lag.replica && voter(facts, lag.group, **one) == Voter::Running);
         if let Some((_, disk)) = found {

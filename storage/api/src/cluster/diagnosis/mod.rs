@@ -5,18 +5,21 @@
 
 mod groups;
 mod members;
+mod shortages;
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use cairn_storage_base::supervisor::TaskProblem;
-use cairn_storage_base::types::{ClusterMap, DiskId, DiskState, GroupEntry, GroupId, NodeId, ROOT_GROUP, ReplicaId};
+use cairn_storage_base::types::{
+    ClusterMap, DiskId, DiskState, GroupEntry, GroupId, Level, NodeId, ROOT_GROUP, ReplicaId,
+};
 use serde::Serialize;
 
 use super::controller::{self, Observed, Standing};
 use super::space::Spaces;
 use super::tolerance::{self, Evidence, Reached};
-use crate::cluster::report::{AddressConflict, CommittedVoters, DiskReport, LaggingVoter, NodeReport};
+use crate::cluster::report::{AddressConflict, CommittedVoters, DiskReport, LaggingVoter, NodeReport, SpaceShortage};
 use crate::status::{DiskNews, EndedNews, NodeNews, Overview};
 
 /// Something that makes reads or writes fail, or puts them at risk.
@@ -74,6 +77,7 @@ impl<'a> Facts<'a> {
             let process = || format!("node {}", self.address(report.node));
             problems.extend(report.tasks.iter().map(|task| task_problem(&process(), task)));
         }
+        problems.extend(shortages::replicas(self));
         problems.extend(groups::voters(self));
         problems.extend(groups::lagging(self));
         problems.extend(members::not_joined(self));
@@ -152,10 +156,19 @@ impl<'a> Facts<'a> {
 
     /// Returns the disks with a voter that is down, has stopped or lags, in any group that holds buckets.
     pub fn late_voters(&self) -> Vec<DiskId> {
+        self.late_voters_except(|_, _| false)
+    }
+
+    /// Returns the problem of the voters for which early garbage collection waits at this cluster level, if any.
+    pub fn blocked_collection(&self, level: Level) -> Option<Problem> {
+        shortages::blocked_collection(self, level)
+    }
+
+    fn late_voters_except(&self, is_exempt: impl Fn(GroupId, ReplicaId) -> bool) -> Vec<DiskId> {
         let mut disks = BTreeSet::new();
         for group in self.map().groups.iter().filter(|group| group.id != ROOT_GROUP) {
             let late = group.replicas.iter().filter(|(id, disk)| !self.is_up(*disk) || !self.keeps_up(group.id, *id));
-            disks.extend(late.map(|(_, disk)| *disk));
+            disks.extend(late.filter(|(id, _)| !is_exempt(group.id, *id)).map(|(_, disk)| *disk));
         }
         disks.into_iter().collect()
     }
@@ -170,6 +183,17 @@ impl<'a> Facts<'a> {
             .iter()
             .filter(|report| !report.lagging.is_empty() && self.is_node_up(report.node))
             .flat_map(|report| &report.lagging)
+    }
+
+    fn space_shortages(&self) -> impl Iterator<Item = &'a SpaceShortage> {
+        self.reports
+            .iter()
+            .filter(|report| !report.space_shortages.is_empty() && self.is_node_up(report.node))
+            .flat_map(|report| &report.space_shortages)
+    }
+
+    fn lacks_space(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.space_shortages().any(|it| (it.group, it.replica) == (group, replica))
     }
 
     fn map(&self) -> &'a ClusterMap {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,6 +32,8 @@ pub(crate) struct SnapshotReceiver {
     spool: Arc<tokio::sync::Mutex<Option<Incoming>>>,
     /// The last transfer that has arrived completely.
     installation: Mutex<Option<(u64, Installation)>>,
+    /// Whether a transfer has run out of space, so that the estimates of its size cannot be trusted.
+    pub(crate) has_overflowed: AtomicBool,
 }
 
 impl SnapshotReceiver {
@@ -41,6 +44,12 @@ impl SnapshotReceiver {
         {
             drop(runtime::spawn_blocking(move || drop(abandoned)));
         }
+    }
+
+    /// Removes the spool of an unfinished transfer. Returns false, and does nothing, during an installation.
+    pub(crate) async fn prepare_for_transfer(&self) -> bool {
+        let mut spool = self.spool.clone().lock_owned().await;
+        !self.is_installing() && runtime::spawn_blocking(move || drop(spool.take())).await.is_ok()
     }
 
     fn is_installing(&self) -> bool {
@@ -71,6 +80,7 @@ impl Replica {
                 progress.cloned().map(Reply::SnapshotProgress).ok_or_else(frames_missing)
             }
             Body::SnapshotEnd { transfer, frames, digest, vote, last, membership } => {
+                self.disk.snapshot_reservations.renew(self.group, u64::MAX);
                 let meta = SnapshotMeta { last_log_id: last.map(LogId::from), last_membership: membership.try_into()? };
                 let done = self.install(transfer, Sent { frames, digest }, vote.into(), meta).await?;
                 match tokio::time::timeout(INSTALL_RESPONSE_TIMEOUT, done).await {
@@ -96,6 +106,8 @@ impl Replica {
             _ => return Err(frames_missing()),
         };
         let space = self.check_space_for_snapshot();
+        self.receiver.has_overflowed.fetch_or(space.is_err(), Ordering::Relaxed);
+        self.disk.snapshot_reservations.renew(self.group, frame.len() as u64);
         let path = self.disk.incoming().join(format!("{}-{}-{transfer:x}", self.group, self.id));
         let write = move || -> io::Result<Reply> {
             // Any error removes the spool, which may be what has filled the disk.

@@ -5,32 +5,46 @@
 //!
 //! If only a minority is short, the group continues and a disk may fill up further. At half of the reserve, before its
 //! database could fail, the disk is *starved*: its replicas reject entries that grow the state. They fall behind like a
-//! partitioned replica but keep their data, and catch up when space is available again.
+//! partitioned replica but keep their data, and catch up when space is available again. Freeing that space
+//! must not depend on them: `floor` lets garbage collection go on, and `offer` replaces a voter whose own state is in
+//! the way.
 //!
 //! Another program may still fill a disk entirely. Below [`write_floor`] the disk is *exhausted*: its replicas reject
 //! all commands, so that the database does not fail and they keep serving reads. A delete then releases a part of the
 //! ballast, and is retried. If a write fails first, `read_only` takes over.
 
 mod blob_files;
+mod floor;
+mod offer;
 mod read_only;
 mod reclaim;
+mod shortage;
+mod state_size;
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 use std::{io, sync::Arc};
 
 use cairn_storage_api::meta::Command;
 use cairn_storage_base::ballast;
-use cairn_storage_base::types::DiskId;
+use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::RwLock;
 
+pub(super) use self::floor::PeerFloors;
 pub use self::reclaim::{Reclaimed, Urgency};
+pub(super) use self::shortage::Shortage;
+pub(super) use self::state_size::StateSize;
+use super::message::{Body, Reply, SpaceReply, SpaceRequest};
 use super::replica::Replica;
-use super::replicas::Replicas;
+use super::replicas::{Inner, Replicas};
 use crate::consensus::{Consensus, Entry, Payload, StoredMembership};
 use crate::disk_db::DiskDb;
 use crate::proposer::RequestFailure;
+
+/// How long a member may take to respond to a [`SpaceRequest`].
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A disk's free space, relative to its reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -187,6 +201,38 @@ impl Replica {
     /// Fails if less than half of the disk's reserve is free.
     pub(crate) fn check_space_for_snapshot(&self) -> io::Result<()> {
         if self.rooms.of(self.disk.disk()) == SpaceLevel::Starved { Err(no_space_error()) } else { Ok(()) }
+    }
+}
+
+impl Inner {
+    /// Sends a request to a member, in this process or another. Returns `None` if the member does not handle it.
+    async fn send_space_request(
+        &self,
+        group: GroupId,
+        (replica, disk): (ReplicaId, DiskId),
+        request: SpaceRequest,
+    ) -> Option<SpaceReply> {
+        let reply = if self.has_disk(disk) {
+            tokio::time::timeout(REQUEST_TIMEOUT, self.serve_space_request(group, replica, request)).await.ok()
+        } else {
+            self.send_request_within(group, replica, disk, Body::Space(request), REQUEST_TIMEOUT).await.ok()
+        };
+        if let Some(Reply::Space(reply)) = reply { Some(reply) } else { None }
+    }
+
+    pub(super) async fn serve_space_request(&self, group: GroupId, replica: ReplicaId, request: SpaceRequest) -> Reply {
+        let reply = match (request, self.find(group, replica)) {
+            (SpaceRequest::RaiseRecoveryFloor { disk, floor }, _) => {
+                self.raise_recovery_floor(group, (replica, disk), floor.into()).await
+            }
+            (SpaceRequest::OfferSnapshot { bytes, is_measured }, Some(target)) => {
+                target.consider_snapshot(bytes, is_measured).await
+            }
+            (SpaceRequest::CheckSnapshot { bytes }, Some(target)) => target.check_snapshot(bytes).await,
+            (SpaceRequest::Resign { committed }, Some(target)) => Ok(target.resign(committed.into())),
+            (_, None) => return Reply::Refused(format!("replica {replica} of group {group} does not run here")),
+        };
+        reply.map_or_else(|error| Reply::Unavailable(error.to_string()), Reply::Space)
     }
 }
 

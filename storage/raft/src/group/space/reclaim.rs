@@ -8,6 +8,8 @@
 //!
 //! RocksDB's own blob garbage collection is off, because it moves a fixed share of all blobs whatever space is free.
 
+use std::sync::atomic::Ordering;
+
 use cairn_storage_base::ballast;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions};
 
@@ -31,7 +33,7 @@ pub enum Urgency {
     Busy,
     /// The disk has enough free space and takes few writes.
     Idle,
-    /// Less than the reserve is free.
+    /// Less than the reserve is free, or too little for a snapshot.
     Short,
 }
 
@@ -79,6 +81,30 @@ impl DiskDb {
     pub fn make_room(&self, spare: u64) {
         while (Pass { db: self, urgency: Urgency::Short, limit: spare }).run() == Reclaimed::More {}
     }
+
+    /// Records that a group's whole state was deleted. That takes few tombstones, so they do not show the gain.
+    pub(crate) fn note_dropped_state(&self) {
+        self.has_dropped_state.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the size in bytes of a column family's live records; `None` if it exceeds `limit` or a read fails.
+    pub(crate) fn live_bytes(&self, name: &str, limit: u64) -> Option<u64> {
+        let family = self.family(name).ok()?;
+        let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        let mut records = self.database().raw_iterator_cf_opt(&family, options);
+        let mut bytes = 0;
+        records.seek_to_first();
+        while let Some((key, value)) = records.item() {
+            bytes += (key.len() + value.len()) as u64 + RECORD_OVERHEAD;
+            if bytes > limit {
+                return None;
+            }
+            records.next();
+        }
+        records.status().inspect_err(|error| _ = self.note_read_error(error.as_ref())).ok()?;
+        Some(bytes)
+    }
 }
 
 impl Pass<'_> {
@@ -86,7 +112,9 @@ impl Pass<'_> {
         if self.db.writer().has_failed() {
             return Reclaimed::Done;
         }
-        let is_due = |name: &&str| self.may_slow_scans(name) || self.is_compaction_due(name);
+        let has_dropped_state =
+            self.urgency == Urgency::Short && self.db.has_dropped_state.swap(false, Ordering::Relaxed);
+        let is_due = |name: &&str| has_dropped_state || self.may_slow_scans(name) || self.is_compaction_due(name);
         let mut due: Vec<_> = self.db.names.iter().copied().filter(is_due).collect();
         let mut result = Reclaimed::Done;
         if self.urgency == Urgency::Short || (self.urgency == Urgency::Idle && !due.is_empty()) {
@@ -103,6 +131,9 @@ impl Pass<'_> {
             if !self.compact(name, BottommostLevelCompaction::ForceOptimized, 0) {
                 result = Reclaimed::Blocked;
             }
+        }
+        if has_dropped_state && result == Reclaimed::Blocked {
+            self.db.note_dropped_state();
         }
         self.db.names.iter().map(|name| self.rewrite_blobs(name)).fold(result, Ord::max)
     }
@@ -147,7 +178,7 @@ impl Pass<'_> {
             _ => {}
         }
         if name == LOG {
-            return self.live_bytes(name, tables - tables / 4).is_some();
+            return self.db.live_bytes(name, tables - tables / 4).is_some();
         }
         let (entries, deletions) = self.entries_and_deletions(name);
         self.urgency.is_worthwhile(deletions, entries.saturating_sub(deletions))
@@ -167,25 +198,6 @@ impl Pass<'_> {
         (entries, deletions)
     }
 
-    /// Returns the size in bytes of a column family's live records; `None` if it exceeds `limit` or a read fails.
-    fn live_bytes(&self, name: &str, limit: u64) -> Option<u64> {
-        let family = self.db.family(name).ok()?;
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        let mut records = self.db.database().raw_iterator_cf_opt(&family, options);
-        let mut bytes = 0;
-        records.seek_to_first();
-        while let Some((key, value)) = records.item() {
-            bytes += (key.len() + value.len()) as u64 + RECORD_OVERHEAD;
-            if bytes > limit {
-                return None;
-            }
-            records.next();
-        }
-        records.status().inspect_err(|error| _ = self.db.note_read_error(error.as_ref())).ok()?;
-        Some(bytes)
-    }
-
     /// Whether no step of a full compaction writes more than `budget` bytes of tables.
     fn tables_fit(&self, name: &str, budget: u64) -> bool {
         let level_0: u64 = self.tables(name).filter(|table| table.level == 0).map(|table| table.size as u64).sum();
@@ -199,7 +211,7 @@ impl Pass<'_> {
         // Deletions are written too until they reach the last level, and take no more space than their tables.
         let share = |table: LiveFile| table.num_deletions.saturating_mul(2 * RECORD_OVERHEAD).min(table.size as u64);
         let left = budget.checked_sub(self.tables(name).map(share).sum());
-        !is_pinned && left.is_some_and(|left| self.live_bytes(name, left).is_some())
+        !is_pinned && left.is_some_and(|left| self.db.live_bytes(name, left).is_some())
     }
 
     /// Flushes a column family if the free space suffices, and returns whether it did.

@@ -60,6 +60,57 @@ async fn a_starved_disk_rejects_growth_and_catches_up_when_it_has_space() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_starved_voter_stores_a_recovery_floor_that_holds_until_it_has_caught_up() {
+    let mut process = Process::formed(&[1, 2, 3], settings()).await;
+    process.put(1).await;
+    let leader = process.leader().unwrap();
+    let starved = leader % 3 + 1;
+    let is_below_floor = |process: &Process| {
+        crate::is_below_recovery_floor(process.dbs[&starved].clone(), GROUP, ReplicaId(starved)).unwrap()
+    };
+    process.until_caught_up(starved).await;
+    process.replicas.set_rooms(space_levels(&[(starved, SpaceLevel::Starved)]));
+    assert_eq!(process.replicas.command(GROUP, growing(2)).await.unwrap(), Ok(Outcome::Done));
+    let index = process.replicas.inner.find(GROUP, ReplicaId(leader)).unwrap().log.last().unwrap().index();
+    assert!(!process.replicas.survives_recovery(GROUP, index) && !is_below_floor(&process));
+
+    let has_floor = |process: &Process| {
+        process.replicas.request_recovery_floors(GROUP, index);
+        process.replicas.survives_recovery(GROUP, index)
+    };
+    process.until("a recovery floor", has_floor).await;
+    assert!(!process.replicas.is_stored_by_all_voters(GROUP, index));
+    process.remove(starved).await;
+    process.start(starved, Origin::Existing).await;
+    assert!(is_below_floor(&process), "the floor is durable");
+
+    process.replicas.set_rooms(HashMap::new());
+    process.until_caught_up(starved).await;
+    process.until("the log to pass the floor", |process| !is_below_floor(process)).await;
+    process.replicas.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_voter_that_cannot_catch_up_accepts_a_recovery_floor() {
+    let mut process = Process::formed(&[1, 2, 3], settings()).await;
+    process.put(1).await;
+    let inner = process.replicas.inner.clone();
+    let floor = inner.replicas(GROUP).iter().find_map(|replica| replica.log.last()).unwrap();
+    let request = async |number| {
+        let request = SpaceRequest::RaiseRecoveryFloor { disk: disk(number), floor: (&floor).into() };
+        inner.send_space_request(GROUP, (ReplicaId(number), disk(number)), request).await
+    };
+    assert_eq!(request(1).await, Some(SpaceReply::Declined), "it has space");
+    process.replicas.stop_replica(GROUP, ReplicaId(1)).await;
+    assert_eq!(request(1).await, Some(SpaceReply::Declined), "it may start again");
+    process.replicas.retire_replica(process.dbs[&1].clone(), GROUP, ReplicaId(1)).await.unwrap();
+    assert_eq!(request(1).await, Some(SpaceReply::Accepted), "its state is gone");
+    process.remove(2).await;
+    assert_eq!(request(2).await, None, "its disk is down");
+    process.replicas.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn accepted_entries_and_deletes_commit_when_all_disks_are_starved() {
     let process = Process::formed(&[1, 2, 3], settings()).await;
     let starving = process.leader().unwrap() % 3 + 1;

@@ -1,0 +1,63 @@
+//! Diagnoses replicas that lack the space to catch up, and the voters that keep garbage collection from freeing it.
+
+use std::collections::BTreeMap;
+
+use cairn_storage_base::types::{DiskId, Level};
+
+use super::groups::name;
+use super::{Facts, Problem, join};
+use crate::cluster::controller::{Observed, Standing};
+use crate::cluster::report::SpaceShortage;
+
+const MIB: u64 = 1 << 20;
+
+/// Returns a problem for each disk on which replicas cannot catch up for lack of space.
+pub(super) fn replicas(facts: &Facts<'_>) -> Vec<Problem> {
+    let mut disks: BTreeMap<DiskId, Vec<&SpaceShortage>> = BTreeMap::new();
+    for shortage in facts.space_shortages() {
+        disks.entry(shortage.disk).or_default().push(shortage);
+    }
+    disks.into_iter().map(|(disk, shortages)| explain(facts, disk, &shortages)).collect()
+}
+
+fn explain(facts: &Facts<'_>, disk: DiskId, shortages: &[&SpaceShortage]) -> Problem {
+    let groups = name(shortages.iter().map(|shortage| shortage.group));
+    let mut cause = format!("Disk {} has too little space to catch up with {groups}.", facts.describe(disk));
+    if let Some(snapshot) = shortages.iter().filter_map(|it| it.snapshot).max_by_key(|it| it.missing_bytes) {
+        let metadata = facts.report(disk).and_then(|report| report.metadata.as_ref());
+        cause += &format!(
+            " A snapshot of {} MiB needs {} MiB more{}.",
+            snapshot.bytes.div_ceil(MIB),
+            snapshot.missing_bytes.div_ceil(MIB),
+            metadata.map(|metadata| format!(" in {}", metadata.path)).unwrap_or_default()
+        );
+    }
+    let action = if shortages.iter().all(|it| it.snapshot.is_some_and(|snapshot| snapshot.fits_without_state)) {
+        "Its outdated copy is deleted to make space, once the other voters hold a majority. No action needed."
+    } else {
+        "Free space on that disk, enlarge it, or add a larger one. After deleting objects, run `cairn gc run --now`."
+    };
+    Problem::new("voter-needs-space", cause, action)
+}
+
+/// Implements [`Facts::blocked_collection`].
+pub(super) fn blocked_collection(facts: &Facts<'_>, level: Level) -> Option<Problem> {
+    let has_recovery_floors = level >= Level::V7;
+    let disks = facts.late_voters_except(|group, replica| {
+        has_recovery_floors && (facts.lacks_space(group, replica) || facts.standing(group, replica) != Standing::Runs)
+    });
+    if level < Level::V6 || disks.is_empty() {
+        return None;
+    }
+    let mut steps = Vec::new();
+    if disks.iter().any(|disk| !facts.is_up(*disk)) {
+        steps.push("Bring back the disks that are down.");
+    }
+    if !has_recovery_floors && facts.space_shortages().any(|shortage| disks.contains(&shortage.disk)) {
+        steps.push("Run `cairn upgrade finish`, after which collection does not wait for full disks.");
+    }
+    steps.push("Until the voters catch up or are replaced, deleted data keeps its space for the grace time.");
+    let disks = join(disks.iter().map(|disk| facts.describe(*disk)));
+    let cause = format!("Early garbage collection waits for voters that are down or lag, on {disks}.");
+    Some(Problem::new("collection-blocked", cause, steps.join(" ")))
+}

@@ -1,0 +1,84 @@
+//! Records that a replica cannot catch up for lack of space. A leader keeps retrying, so a shortage that is not noted
+//! again has ended.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cairn_storage_api::cluster::report::{SnapshotShortage, SpaceShortage};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::group::replicas::Replicas;
+
+/// Several times the longest pause between a leader's retries.
+const EXPIRY: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct Shortage {
+    /// When the replica last refused data because its disk is full.
+    full_disk: Mutex<Option<Instant>>,
+    snapshot: Mutex<Option<RefusedSnapshots>>,
+    /// Set once the replica has agreed to be replaced.
+    has_resigned: AtomicBool,
+}
+
+/// An unbroken series of snapshots that did not fit.
+#[derive(Clone, Copy)]
+pub(super) struct RefusedSnapshots {
+    pub(super) since: Instant,
+    until: Instant,
+    pub(super) latest: SnapshotShortage,
+}
+
+impl Shortage {
+    pub(crate) fn note_full_disk(&self) {
+        *self.full_disk.lock() = Some(Instant::now());
+    }
+
+    pub(super) fn note_snapshot(&self, latest: SnapshotShortage) {
+        let until = Instant::now();
+        let since = self.refused_snapshots().map_or(until, |earlier| earlier.since);
+        *self.snapshot.lock() = Some(RefusedSnapshots { since, until, latest });
+    }
+
+    pub(super) fn clear(&self) {
+        *self.full_disk.lock() = None;
+        *self.snapshot.lock() = None;
+    }
+
+    pub(super) fn has_full_disk(&self) -> bool {
+        self.full_disk.lock().is_some_and(|noted| noted.elapsed() < EXPIRY)
+    }
+
+    pub(super) fn refused_snapshots(&self) -> Option<RefusedSnapshots> {
+        self.snapshot.lock().filter(|refused| refused.until.elapsed() < EXPIRY)
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.has_full_disk() || self.refused_snapshots().is_some()
+    }
+
+    pub(super) fn note_resignation(&self) {
+        self.has_resigned.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_resigned(&self) -> bool {
+        self.has_resigned.load(Ordering::Relaxed)
+    }
+}
+
+impl Replicas {
+    /// Returns the replicas of this process that cannot catch up for lack of space.
+    pub fn space_shortages(&self) -> Vec<SpaceShortage> {
+        let mut shortages = Vec::new();
+        for replica in self.inner.all() {
+            if replica.shortage.is_current() {
+                let snapshot = replica.shortage.refused_snapshots().map(|refused| refused.latest);
+                let disk = replica.disk.disk();
+                shortages.push(SpaceShortage { group: replica.group, replica: replica.id, disk, snapshot });
+            }
+        }
+        shortages.sort_unstable_by_key(|shortage| (shortage.group, shortage.replica));
+        shortages
+    }
+}

@@ -1,0 +1,165 @@
+//! Voters that need space to catch up, on disks where freeing space needs a voter that has caught up.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use futures::StreamExt;
+use tempfile::TempDir;
+
+use super::Cluster;
+use crate::harness::{SmallDisk, admin, body, eventually};
+
+const BUCKET: &str = "small";
+const MIB: usize = 1 << 20;
+/// The longest object that is stored in the metadata.
+const INLINE_LEN: usize = 16 << 10;
+const LARGE_LEN: usize = 4 * MIB;
+const TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Three nodes on small file systems. The fields are dropped in order.
+struct SmallCluster {
+    cluster: Cluster,
+    disks: Vec<SmallDisk>,
+    _directory: TempDir,
+}
+
+impl SmallCluster {
+    async fn start(sizes_mib: [u32; 3]) -> Option<Self> {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mount = |(node, mib)| SmallDisk::mount(directory.path().join(format!("node{node}")), mib);
+        let Some(disks) = sizes_mib.into_iter().enumerate().map(mount).collect::<Option<Vec<_>>>() else {
+            eprintln!("skipped: file systems cannot be mounted here");
+            return None;
+        };
+        let cluster = Cluster::start_in(disks.iter().map(|disk| disk.0.clone()).collect(), &[]).await;
+        cluster.s3().create_bucket(BUCKET).await;
+        Some(Self { cluster, disks, _directory: directory })
+    }
+
+    fn free_mib(&self, node: usize) -> u64 {
+        let space = rustix::fs::statvfs(&self.disks[node].0).expect("a file system");
+        (space.f_bavail * space.f_frsize) >> 20
+    }
+
+    /// Saves an object, and retries as a client does. `StorageFull` is final.
+    async fn save(&self, key: &str, seed: u64, len: usize) {
+        eventually("a write is acknowledged", TIMEOUT, async || {
+            let Ok(status) = self.cluster.s3().try_put(BUCKET, key, body(seed, len)).await else { return false };
+            assert!(status.is_success() || status == 503, "{key}: {status}\n{}", self.problems().await);
+            status.is_success()
+        })
+        .await;
+    }
+
+    async fn save_inline(&self, numbers: Range<u64>, version: u64) {
+        let save = async |number| self.save(&format!("inline{number}"), version << 32 | number, INLINE_LEN).await;
+        futures::stream::iter(numbers).for_each_concurrent(8, save).await;
+    }
+
+    async fn problems(&self) -> String {
+        self.cluster.status().await.unwrap_or_default()["problems"].to_string()
+    }
+
+    fn count_in_logs(&self, text: &str) -> usize {
+        let logs = self.cluster.nodes.iter().map(|node| std::fs::read_to_string(node.log_path()).expect("a log"));
+        logs.map(|log| log.matches(text).count()).sum()
+    }
+
+    /// Fills the first disk to its reserve with large objects, and then with small ones until its voter refuses entries.
+    /// Returns the number of large objects.
+    async fn starve_first_voter(&self) -> u64 {
+        const RESERVE_MIB: u64 = 50;
+        let mut count = 0;
+        while self.free_mib(0) > RESERVE_MIB + 1 {
+            self.save(&format!("large{count}"), count, LARGE_LEN).await;
+            count += 1;
+        }
+        let mut inline_count = 0;
+        while !self.problems().await.contains("voter-") {
+            self.save_inline(inline_count..inline_count + 50, 0).await;
+            inline_count += 50;
+            if self.free_mib(0) < RESERVE_MIB / 2 {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+        count
+    }
+
+    async fn delete_large(&self, count: u64) {
+        for number in 0..count {
+            let response = self.cluster.s3().send("DELETE", &format!("/{BUCKET}/large{number}"), "", Vec::new()).await;
+            assert!(response.expect("a response").status().is_success());
+        }
+    }
+
+    async fn wait_until_voters_keep_up(&self) {
+        eventually("the voters keep up", TIMEOUT, async || {
+            let Some(status) = self.cluster.status().await else { return false };
+            let groups = status["groups"].as_array().expect("the groups");
+            !status["problems"].to_string().contains("voter-") && groups.iter().all(|group| group["changing"] == false)
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_voter_whose_disk_cannot_hold_its_state_twice_catches_up_by_one_snapshot() {
+    const OBJECTS: u64 = (175 * MIB / INLINE_LEN) as u64;
+    let Some(mut small) = SmallCluster::start([400; 3]).await else { return };
+    small.save_inline(0..OBJECTS, 0).await;
+    small.wait_until_voters_keep_up().await;
+    small.cluster.terminate(2).await;
+    small.save_inline(0..4_800, 1).await;
+
+    let sent_before = small.count_in_logs("sent a Raft snapshot");
+    small.cluster.restart(2);
+    eventually("a snapshot arrives", TIMEOUT, async || {
+        assert_eq!(small.count_in_logs("will start over"), 0, "{}", small.problems().await);
+        small.count_in_logs("sent a Raft snapshot") > sent_before
+    })
+    .await;
+    small.wait_until_voters_keep_up().await;
+
+    // The group now depends on the new voter.
+    small.cluster.kill(0);
+    small.save("after", 1, 10).await;
+    assert!(small.cluster.s3().get(BUCKET, "inline7").await == Some(body(1 << 32 | 7, INLINE_LEN)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_deleting_objects_frees_all_disks_while_one_voter_is_too_full_for_the_deletions() {
+    let Some(small) = SmallCluster::start([200, 370, 370]).await else { return };
+    let count = small.starve_first_voter().await;
+    small.delete_large(count).await;
+    let problems = small.problems().await;
+    for version in 0..80 {
+        small.save("document", 1_000 + version, LARGE_LEN).await;
+    }
+    assert!(problems.contains("voter-needs-space") && !problems.contains("Bring"), "{problems}");
+    small.wait_until_voters_keep_up().await;
+    assert!(small.cluster.s3().get(BUCKET, "document").await == Some(body(1_079, LARGE_LEN)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_recover_continues_from_a_voter_that_lacks_swept_deletions_only_with_consent() {
+    let Some(mut small) = SmallCluster::start([200, 370, 370]).await else { return };
+    small.save("kept", 999, LARGE_LEN).await;
+    let count = small.starve_first_voter().await;
+    // A single object frees too little for the voter to catch up.
+    small.save_inline(10_000..11_000, 0).await;
+    small.delete_large(count.min(1)).await;
+    small.cluster.command(&["gc", "run", "--now", "--yes"]).await.expect("it does not wait for the full voter");
+    (0..3).for_each(|node| small.cluster.kill(node));
+    small.cluster.nodes.truncate(1);
+
+    let grown = std::process::Command::new("mount").args(["-o", "remount,size=400m"]).arg(&small.disks[0].0).status();
+    assert!(grown.is_ok_and(|status| status.success()));
+    let survivor = small.cluster.nodes[0].directory.join("disk").display().to_string();
+    let (code, output) = admin::run(&["recover", &survivor, "--yes"]).await;
+    assert!(code != 0 && output.contains("repeat this command with --accept-data-loss"), "{output}");
+    let (code, output) = admin::run(&["recover", &survivor, "--yes", "--accept-data-loss"]).await;
+    assert!(code == 0 && output.contains("may come back unreadable"), "{output}");
+    small.cluster.restart(0);
+    small.cluster.wait_until_ready(TIMEOUT).await;
+    assert!(small.cluster.s3().get(BUCKET, "kept").await == Some(body(999, LARGE_LEN)));
+}
