@@ -92,24 +92,24 @@ impl Disk {
         self.faults.lock().is_dead
     }
 
-    /// Returns the bytes of the chunks and the metadata.
-    pub fn used(&self) -> u64 {
+    fn stored_bytes(&self) -> u64 {
         self.segments().occupied() + self.database_bytes.load(Relaxed)
     }
 
-    fn spooled_bytes(&self) -> u64 {
+    /// Returns the bytes of the chunks, the metadata, the incoming snapshots and the ballast.
+    pub fn used_bytes(&self) -> u64 {
         let spools = std::fs::read_dir(self.path.join("meta/incoming")).into_iter().flatten().flatten();
-        spools.filter_map(|spool| spool.metadata().ok()).map(|spool| spool.len()).sum()
+        let files = spools.map(|spool| spool.path()).chain([self.path.join("ballast")]);
+        self.stored_bytes() + files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum::<u64>()
     }
 
     pub fn file_system(&self) -> io::Result<(u64, FileSystem)> {
         let faults = *self.faults.lock();
-        let usable = match faults.capacity {
-            Some(capacity) => capacity.saturating_sub(self.spooled_bytes()),
-            None if ARE_NEARLY_FULL.load(Relaxed) => NEARLY_FULL,
-            None => CAPACITY,
-        };
-        let free_bytes = faults.free.unwrap_or_else(|| usable.saturating_sub(self.used()));
+        let free_bytes = faults.free.unwrap_or_else(|| match faults.capacity {
+            Some(capacity) => capacity.saturating_sub(self.used_bytes()),
+            None if ARE_NEARLY_FULL.load(Relaxed) => NEARLY_FULL - self.stored_bytes(),
+            None => CAPACITY - self.stored_bytes(),
+        });
         let capacity_bytes = faults.capacity.unwrap_or(CAPACITY);
         Ok((self.number as u64, FileSystem { capacity_bytes, free_bytes, free_inodes: None }))
     }

@@ -39,12 +39,14 @@ struct Filler {
 
 impl Filler {
     /// Shrinks each disk, so that it has `spare_mib` beyond its contents and its reserve.
-    fn shrink_disks(cluster: &'static Cluster, spare_mib: impl Fn(&Disk) -> u64) -> Self {
+    async fn shrink_disks(cluster: &'static Cluster, spare_mib: impl Fn(&Disk) -> u64) -> Self {
         for disk in cluster.disks() {
             let spare_mib = spare_mib(disk);
             note!("{} has {spare_mib} MiB to spare", disk.path.display());
-            disk.faults.lock().capacity = Some(disk.used() + RESERVE + spare_mib * MIB);
+            disk.faults.lock().capacity = Some(disk.used_bytes() + RESERVE + spare_mib * MIB);
         }
+        // A node seldom measures a disk that is far from full.
+        sleep(5 * SECOND).await;
         Self { cluster, large_keys: Vec::new(), inline_keys: Vec::new() }
     }
 
@@ -162,7 +164,7 @@ enum Step {
 pub async fn run(cluster: &'static Cluster) {
     note!("== small disks fill up");
     availability::waive();
-    let mut filler = Filler::shrink_disks(cluster, |_| pick(&[6, 10, 16, 24]));
+    let mut filler = Filler::shrink_disks(cluster, |_| pick(&[6, 10, 16, 24])).await;
     let mut steps = [Step::AddChunks, Step::AddMetadata, Step::AddMetadata, Step::OverwriteMetadata];
     steps.shuffle(&mut rand::rng());
     let stopped_in = rand::random_range(0..2 * steps.len());
@@ -195,7 +197,8 @@ pub async fn run(cluster: &'static Cluster) {
 /// Returns a follower of the first metadata group, and a filler for disks of which the follower's is the smallest.
 async fn shrink_around_follower(cluster: &'static Cluster, own_mib: u64, others_mib: u64) -> (Member, Filler) {
     let follower = by_role(cluster, 1).await.remove(1);
-    let filler = Filler::shrink_disks(cluster, |disk| if disk.host == follower.host { own_mib } else { others_mib });
+    let filler =
+        Filler::shrink_disks(cluster, |disk| if disk.host == follower.host { own_mib } else { others_mib }).await;
     (follower, filler)
 }
 
