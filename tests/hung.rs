@@ -128,6 +128,8 @@ async fn requests_succeed_while_the_writes_of_one_disk_hang() {
 
     let frozen = Frozen::freeze(&disk);
     eventually("the other disks take over", Duration::from_secs(20), || all_work(&s3, 1)).await;
+    let is_degraded = |status: &serde_json::Value| status["health"] == "degraded";
+    server.status_when("the hung disk is reported", is_degraded).await;
     assert_all_there(&s3, &[0, 1]).await;
     drop(frozen);
     server.kill();

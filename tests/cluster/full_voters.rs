@@ -7,13 +7,14 @@ use futures::StreamExt;
 use tempfile::TempDir;
 
 use super::Cluster;
-use crate::harness::{SmallDisk, admin, body, eventually};
+use crate::harness::{SmallDisk, admin, body, eventually, responds_ok};
 
 const BUCKET: &str = "small";
 const MIB: usize = 1 << 20;
 /// The longest object that is stored in the metadata.
 const INLINE_LEN: usize = 16 << 10;
 const LARGE_LEN: usize = 4 * MIB;
+const WRITERS: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Three nodes on small file systems. The fields are dropped in order.
@@ -44,16 +45,19 @@ impl SmallCluster {
     /// Saves an object, and retries as a client does. `StorageFull` is final.
     async fn save(&self, key: &str, seed: u64, len: usize) {
         eventually("a write is acknowledged", TIMEOUT, async || {
-            let Ok(status) = self.cluster.s3().try_put(BUCKET, key, body(seed, len)).await else { return false };
-            assert!(status.is_success() || status == 503, "{key}: {status}\n{}", self.problems().await);
+            let sent = self.cluster.s3().send("PUT", &format!("/{BUCKET}/{key}"), "", body(seed, len)).await;
+            let Ok(response) = sent else { return false };
+            let status = response.status();
+            let text = response.text().await.unwrap_or_default();
+            assert!(!text.contains("StorageFull"), "{key}: {text}\n{}", self.problems().await);
             status.is_success()
         })
         .await;
     }
 
-    async fn save_inline(&self, numbers: Range<u64>, version: u64) {
+    async fn save_inline(&self, numbers: Range<u64>, version: u64, writers: usize) {
         let save = async |number| self.save(&format!("inline{number}"), version << 32 | number, INLINE_LEN).await;
-        futures::stream::iter(numbers).for_each_concurrent(8, save).await;
+        futures::stream::iter(numbers).for_each_concurrent(writers, save).await;
     }
 
     async fn problems(&self) -> String {
@@ -76,7 +80,7 @@ impl SmallCluster {
         }
         let mut inline_count = 0;
         while !self.problems().await.contains("voter-") {
-            self.save_inline(inline_count..inline_count + 50, 0).await;
+            self.save_inline(inline_count..inline_count + 50, 0, WRITERS).await;
             inline_count += 50;
             if self.free_mib(0) < RESERVE_MIB / 2 {
                 tokio::time::sleep(Duration::from_secs(1)).await;
@@ -92,38 +96,56 @@ impl SmallCluster {
         }
     }
 
-    async fn wait_until_voters_keep_up(&self) {
-        eventually("the voters keep up", TIMEOUT, async || {
-            let Some(status) = self.cluster.status().await else { return false };
-            let groups = status["groups"].as_array().expect("the groups");
-            !status["problems"].to_string().contains("voter-") && groups.iter().all(|group| group["changing"] == false)
-        })
-        .await;
+    async fn do_voters_keep_up(&self) -> bool {
+        let Some(status) = self.cluster.status().await else { return false };
+        let groups = status["groups"].as_array().expect("the groups");
+        !status["problems"].to_string().contains("voter-") && groups.iter().all(|group| group["changing"] == false)
     }
+
+    async fn wait_until_voters_keep_up(&self) {
+        eventually("the voters keep up", TIMEOUT, || self.do_voters_keep_up()).await;
+    }
+}
+
+/// Fills almost half of three disks with small objects. The last node misses `overwrites`, from `writers` clients.
+async fn miss_overwrites(overwrites: u64, writers: usize) -> Option<SmallCluster> {
+    let mut small = SmallCluster::start([400; 3]).await?;
+    small.save_inline(0..(175 * MIB / INLINE_LEN) as u64, 0, WRITERS).await;
+    small.wait_until_voters_keep_up().await;
+    small.cluster.terminate(2).await;
+    small.save_inline(0..overwrites, 1, writers).await;
+    Some(small)
+}
+
+/// Starts the last node, and checks that it catches up without filling its disk or repeating a snapshot.
+async fn assert_catches_up(small: &mut SmallCluster) {
+    small.cluster.restart(2);
+    let url = format!("http://127.0.0.1:{}/v1/health?caught-up", small.cluster.nodes[2].rpc_port);
+    eventually("the voter catches up", TIMEOUT, async || {
+        for failure in ["will start over", "No space left"] {
+            assert_eq!(small.count_in_logs(failure), 0, "{failure}: {}", small.problems().await);
+        }
+        responds_ok(&url).await && small.do_voters_keep_up().await
+    })
+    .await;
+    // The group now depends on that voter.
+    small.cluster.kill(0);
+    small.save("after", 1, 10).await;
+    assert!(small.cluster.s3().get(BUCKET, "inline7").await == Some(body(1 << 32 | 7, INLINE_LEN)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_a_voter_whose_disk_cannot_hold_its_state_twice_catches_up_by_one_snapshot() {
-    const OBJECTS: u64 = (175 * MIB / INLINE_LEN) as u64;
-    let Some(mut small) = SmallCluster::start([400; 3]).await else { return };
-    small.save_inline(0..OBJECTS, 0).await;
-    small.wait_until_voters_keep_up().await;
-    small.cluster.terminate(2).await;
-    small.save_inline(0..4_800, 1).await;
+    // One writer produces more entries than the log keeps.
+    let Some(mut small) = miss_overwrites(4_800, 1).await else { return };
+    assert_catches_up(&mut small).await;
+    assert_eq!(small.count_in_logs("its replacement can use the space"), 1);
+}
 
-    let sent_before = small.count_in_logs("sent a Raft snapshot");
-    small.cluster.restart(2);
-    eventually("a snapshot arrives", TIMEOUT, async || {
-        assert_eq!(small.count_in_logs("will start over"), 0, "{}", small.problems().await);
-        small.count_in_logs("sent a Raft snapshot") > sent_before
-    })
-    .await;
-    small.wait_until_voters_keep_up().await;
-
-    // The group now depends on the new voter.
-    small.cluster.kill(0);
-    small.save("after", 1, 10).await;
-    assert!(small.cluster.s3().get(BUCKET, "inline7").await == Some(body(1 << 32 | 7, INLINE_LEN)));
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_a_voter_replays_a_long_log_without_filling_its_disk() {
+    let Some(mut small) = miss_overwrites(3_600, WRITERS).await else { return };
+    assert_catches_up(&mut small).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,10 +166,10 @@ async fn in_full_deleting_objects_frees_all_disks_while_one_voter_is_too_full_fo
 async fn in_full_recover_continues_from_a_voter_that_lacks_swept_deletions_only_with_consent() {
     let Some(mut small) = SmallCluster::start([200, 370, 370]).await else { return };
     small.save("kept", 999, LARGE_LEN).await;
-    let count = small.starve_first_voter().await;
-    // A single object frees too little for the voter to catch up.
-    small.save_inline(10_000..11_000, 0).await;
-    small.delete_large(count.min(1)).await;
+    small.starve_first_voter().await;
+    // Deleting one large object frees too little for the voter to catch up with these.
+    small.save_inline(10_000..11_000, 0, WRITERS).await;
+    small.delete_large(1).await;
     small.cluster.command(&["gc", "run", "--now", "--yes"]).await.expect("it does not wait for the full voter");
     (0..3).for_each(|node| small.cluster.kill(node));
     small.cluster.nodes.truncate(1);

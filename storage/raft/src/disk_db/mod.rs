@@ -14,6 +14,7 @@
 //! on the disk.
 
 mod ballast_use;
+mod catch_up_pace;
 pub(crate) mod damage;
 pub(crate) mod keys;
 mod log_format;
@@ -41,6 +42,7 @@ use rocksdb::{BoundColumnFamily, Cache, ColumnFamilyDescriptor, DB, Options, Wri
 use tokio::sync::{Semaphore, watch};
 
 use self::ballast_use::BallastUse;
+use self::catch_up_pace::CatchUpPace;
 use self::damage::Damage;
 use self::promise::RecentPromise;
 use self::recovery_floor::RecoveryFloors;
@@ -125,6 +127,7 @@ pub struct DiskDb {
     started_groups: Mutex<HashSet<GroupId>>,
     pub(crate) damage: Damage,
     pub(crate) ballast: BallastUse,
+    pub(crate) catch_up_pace: CatchUpPace,
     pub(crate) snapshot_reservations: SnapshotReservations,
     /// Whether a group's whole state was deleted, and no compaction has returned its space yet.
     pub(crate) has_dropped_state: AtomicBool,
@@ -202,6 +205,7 @@ impl DiskDb {
             started_groups: Mutex::default(),
             damage,
             ballast: BallastUse::default(),
+            catch_up_pace: CatchUpPace::default(),
             snapshot_reservations: SnapshotReservations::default(),
             has_dropped_state: AtomicBool::new(false),
             recovery_floors: RecoveryFloors::default(),

@@ -86,6 +86,7 @@ impl Replica {
         request: AppendEntriesRequest<Consensus>,
     ) -> io::Result<AppendEntriesResponse<Consensus>> {
         self.check_space_for_append(&request).inspect_err(|_| self.shortage.note_full_disk())?;
+        self.check_catch_up_pace(&request)?;
         let reply = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         if reply.is_success() {
             self.pulse.hear();

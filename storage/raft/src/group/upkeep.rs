@@ -68,8 +68,8 @@ fn tight(settings: &Settings) -> Settings {
 }
 
 /// Purges a log that exceeds its limits. Purged entries must be covered by a snapshot, so if the last snapshot is too
-/// old, this takes a new one and a later round purges. openraft defers the purge while those entries are being
-/// replicated.
+/// old, this purges what it covers, and takes a new one for a later round. openraft defers the purge while those entries
+/// are being replicated.
 async fn purge_if_too_long(replica: &Replica, settings: &Settings, is_disk_short: bool) {
     let purged = replica.metrics(|metrics| metrics.purged.as_ref().map_or(0, |id| id.index()));
     let unrepeatable = Some(replica.unrepeatable.load(Ordering::Acquire)).filter(|index| *index > purged);
@@ -81,15 +81,21 @@ async fn purge_if_too_long(replica: &Replica, settings: &Settings, is_disk_short
     };
     let Some(index) = replica.log.holds().review(usage, &matched) else { return };
     if replica.disk.is_exhausted() {
-        // A purge is a write too.
+        // A purge is a write too, but a long log is worth a part of the ballast.
+        if usage.bytes > 4 * settings.log_bytes {
+            replica.disk.ballast.request();
+        }
         return;
     }
     let snapshot = replica.metrics(|metrics| metrics.snapshot.as_ref().map(|id| id.index()));
-    let result = if snapshot.is_some_and(|snapshot| snapshot >= index) {
-        replica.raft.trigger().purge_log(index).await
-    } else {
-        replica.raft.trigger().snapshot().await
-    };
+    let mut result = Ok(());
+    // Under fast writes, no snapshot is still recent enough in the next round.
+    if let Some(covered) = snapshot {
+        result = replica.raft.trigger().purge_log(covered.min(index)).await;
+    }
+    if snapshot < Some(index) {
+        result = result.and(replica.raft.trigger().snapshot().await);
+    }
     if let Err(error) = result {
         tracing::warn!(group = %replica.group, replica = %replica.id, %error, "failed to purge the Raft log");
     }

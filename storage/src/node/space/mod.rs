@@ -55,6 +55,7 @@ pub async fn watch(inner: Arc<Inner>) {
             disk.store.set_reserve(disk.reserve());
             let room = SpaceLevel::of(disk.writable_bytes(), disk.reserve());
             let (free, reserve) = (disk.free_for_metadata(), disk.metadata_reserve());
+            disk.db.note_free_space(free);
             rooms.insert(disk.id(), room);
             is_far &= disk.store.is_far_from_full() && free.saturating_sub(reserve) >= FAR_FROM_RESERVE;
             any_starved |= room == SpaceLevel::Starved;

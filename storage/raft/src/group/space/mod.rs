@@ -108,6 +108,13 @@ impl DiskDb {
     }
 }
 
+fn grows(entry: &Entry) -> bool {
+    match &entry.payload {
+        Payload::Normal(proposal) => proposal.batch().envelopes.iter().any(|envelope| envelope.command.grows()),
+        Payload::Blank | Payload::Membership(_) => false,
+    }
+}
+
 /// Returns the error with which a replica rejects data for lack of space.
 fn no_space_error() -> io::Error {
     io::Error::new(io::ErrorKind::StorageFull, "the disk has too little free space")
@@ -168,10 +175,6 @@ impl Replica {
     /// precede the leader's first entry.
     pub(crate) fn check_space_for_append(&self, request: &AppendEntriesRequest<Consensus>) -> io::Result<()> {
         let entries = &request.entries;
-        let grows = |entry: &Entry| match &entry.payload {
-            Payload::Normal(proposal) => proposal.batch().envelopes.iter().any(|envelope| envelope.command.grows()),
-            Payload::Blank | Payload::Membership(_) => false,
-        };
         let blocks_new_leader = || {
             self.log.last().is_none_or(|last| *last.committed_leader_id() < request.vote.leader_id)
                 && !self.rooms.majority_has_space(&self.membership())
@@ -193,6 +196,19 @@ impl Replica {
             return Err(no_space_error());
         }
         Ok(())
+    }
+
+    /// Checks that the entries which the group has committed without this replica do not arrive too fast for its disk.
+    pub(crate) fn check_catch_up_pace(&self, request: &AppendEntriesRequest<Consensus>) -> io::Result<()> {
+        let backlog =
+            request.entries.iter().filter(|entry| Some(entry.log_id) <= request.leader_commit && grows(entry));
+        let len =
+            |entry: &Entry| if let Payload::Normal(proposal) = &entry.payload { proposal.encoded().len() } else { 0 };
+        let bytes = backlog.map(len).sum();
+        if bytes == 0 || self.disk.catch_up_pace.admit(bytes) {
+            return Ok(());
+        }
+        Err(io::Error::new(io::ErrorKind::WouldBlock, "the disk has too little free space to catch up faster"))
     }
 
     /// Checks that the disk has space to receive a snapshot, which is a second copy of the group's state.

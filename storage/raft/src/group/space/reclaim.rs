@@ -2,12 +2,14 @@
 //!
 //! | Step | Frees | Needs meanwhile |
 //! | --- | --- | --- |
+//! | Delete table files of the log | Purged log entries | Nothing |
 //! | Flush the memtables | The write-ahead log | Their size |
 //! | Compact a column family | Deleted records, purged log entries, unused blob files | One compaction's output |
 //! | Rewrite the oldest blob files | Deleted blobs that share a file with live ones | Those files' live blobs |
 //!
 //! RocksDB's own blob garbage collection is off, because it moves a fixed share of all blobs whatever space is free.
 
+use std::io;
 use std::sync::atomic::Ordering;
 
 use cairn_storage_base::ballast;
@@ -15,7 +17,8 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions};
 
 use super::blob_files::{self, BlobFile};
 use super::write_floor;
-use crate::disk_db::{DiskDb, LOG, largest_compaction};
+use crate::consensus::codec;
+use crate::disk_db::{DiskDb, LOG, keys, largest_compaction};
 
 /// The minimum bytes of deleted metadata worth compacting away on a disk that has enough free space.
 const MIN_GAIN: u64 = 4 << 20;
@@ -112,6 +115,12 @@ impl Pass<'_> {
         if self.db.writer().has_failed() {
             return Reclaimed::Done;
         }
+        if self.urgency == Urgency::Short
+            && self.table_bytes(LOG) >= MIN_GAIN
+            && let Err(error) = self.delete_purged_log_files()
+        {
+            tracing::warn!(disk = %self.db.disk(), %error, "failed to delete the files of purged Raft log entries");
+        }
         let has_dropped_state =
             self.urgency == Urgency::Short && self.db.has_dropped_state.swap(false, Ordering::Relaxed);
         let is_due = |name: &&str| has_dropped_state || self.may_slow_scans(name) || self.is_compaction_due(name);
@@ -136,6 +145,28 @@ impl Pass<'_> {
             self.db.note_dropped_state();
         }
         self.db.names.iter().map(|name| self.rewrite_blobs(name)).fold(result, Ord::max)
+    }
+
+    /// Deletes the table files that hold only purged log entries, which needs no compaction.
+    fn delete_purged_log_files(&self) -> io::Result<()> {
+        let mut ranges = Vec::new();
+        for record in self.db.replicas()? {
+            let Some(bytes) = self.db.state(&keys::state(record.group, record.replica, keys::PURGED))? else {
+                continue;
+            };
+            let key = |index| keys::entry(record.group, record.replica, index);
+            ranges.extend(codec::decode_log_id(&bytes)?.map(|purged| key(0)..=key(purged.index())));
+        }
+        // A purge is not fsynced. If a crash undid it, the log would have a gap.
+        if let Err(error) = self.db.database().flush_wal(true) {
+            self.db.fail(&error.to_string());
+            return Err(io::Error::other(error));
+        }
+        let log = self.db.log_family()?;
+        for range in ranges {
+            self.db.database().delete_file_in_range_cf(&log, range.start(), range.end()).map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
     /// Returns the bytes that the next step may write: half of the usable free space, and at most `limit`. Usable space

@@ -127,3 +127,32 @@ async fn a_purged_log_and_the_write_ahead_log_are_freed_with_less_space_than_the
     assert!(bytes_in(&db, "log") < 1 << 10);
     assert!(db.database().get_cf(&db.log_family().unwrap(), key(62)).unwrap().is_some());
 }
+
+#[tokio::test]
+async fn the_files_of_a_purged_log_are_deleted_without_any_free_space() {
+    use crate::consensus::codec::ReplicaRecord;
+    use crate::consensus::{LogId, Vote};
+
+    let dir = tempfile::tempdir().unwrap();
+    let db = open(dir.path());
+    let record =
+        ReplicaRecord { cluster: Default::default(), group: GroupId(1), replica: ReplicaId(1), retired: false };
+    let entry = |index| keys::entry(record.group, record.replica, index);
+    let state = |kind| keys::state(record.group, record.replica, kind);
+    let log = db.log_family().unwrap();
+    (0..1024).for_each(|index| db.database().put_cf(&log, entry(index), vec![1; BODY]).unwrap());
+    let mut options = CompactOptions::default();
+    options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
+    db.database().compact_range_cf_opt(&log, None::<&[u8]>, None::<&[u8]>, &options);
+    let purged = LogId::new(Vote::new(1, record.replica).leader_id, 900);
+    let changes = vec![
+        Change::PutState { key: state(keys::RECORD), value: codec::encode_replica(&record).unwrap() },
+        Change::PutState { key: state(keys::PURGED), value: codec::encode_log_id(Some(&purged)).unwrap() },
+        Change::DeleteEntries { from: entry(0), to: entry(901) },
+    ];
+    db.writer().write(changes, false).await.unwrap();
+
+    db.make_room(0);
+    assert!(db.size(LOG, "rocksdb.live-sst-files-size") < 5 * MIB);
+    assert!((901..1024).all(|index| db.database().get_cf(&log, entry(index)).unwrap().is_some()));
+}

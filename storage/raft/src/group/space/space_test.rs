@@ -152,6 +152,22 @@ async fn a_starved_leader_hands_over_to_a_voter_with_space() {
     process.replicas.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_is_purged_while_it_outgrows_its_limit_in_every_round_of_upkeep() {
+    let short_log = crate::Settings { log_bytes: 64 << 10, log_entries: 2, ..settings() };
+    let process = Process::formed(&[1], short_log).await;
+    let writes = async {
+        for number in 1.. {
+            process.replicas.command(GROUP, envelope(number, 64 << 10)).await.unwrap().unwrap();
+            if process.status(1).purged_index.is_some() {
+                return;
+            }
+        }
+    };
+    assert!(tokio::time::timeout(Duration::from_secs(8), writes).await.is_ok(), "the log is never purged");
+    process.replicas.shutdown().await;
+}
+
 const NO_SPACE: &str = "IO error: No space left on device";
 
 async fn run_out_of_space(process: &Process, number: u64) {

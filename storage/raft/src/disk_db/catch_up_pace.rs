@@ -1,0 +1,79 @@
+//! Paces the replicas that catch up on a disk with little free space.
+//!
+//! A backlog arrives as fast as the network allows. Each byte is written four times, to the log and the state and their
+//! write-ahead logs, and the free space shows that only after a delay. So the disk could fill up before it counts as
+//! starved.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::DiskDb;
+
+/// Entries of the size of the free space may arrive in this time, which is four times the delay of a measurement.
+const FILL_TIME: Duration = Duration::from_secs(2);
+/// How far a burst may run ahead of the pace.
+const BURST_TIME: Duration = Duration::from_millis(100);
+/// Keeps the pace above zero. Admission control decides when a disk takes nothing.
+const MIN_HEADROOM: u64 = 2 << 20;
+
+#[derive(Default)]
+pub(crate) struct CatchUpPace(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// The bytes that catching up may use. `None` until the disk is measured.
+    headroom: Option<u64>,
+    /// When the entries admitted so far would have arrived at that pace.
+    due: Option<Instant>,
+}
+
+impl CatchUpPace {
+    /// Whether `bytes` of entries may be appended now.
+    pub(crate) fn admit(&self, bytes: usize) -> bool {
+        let mut state = self.0.lock();
+        let Some(headroom) = state.headroom else { return true };
+        let now = Instant::now();
+        let start = state.due.map_or(now, |due| due.max(now));
+        let is_admitted = start <= now + BURST_TIME;
+        if is_admitted {
+            state.due = Some(start + FILL_TIME.mul_f64(bytes as f64 / headroom as f64));
+        }
+        is_admitted
+    }
+
+    fn set_headroom(&self, bytes: u64) {
+        self.0.lock().headroom = Some(bytes.max(MIN_HEADROOM));
+    }
+}
+
+impl DiskDb {
+    /// Sets the pace at which this disk's replicas catch up, from the `free` bytes that were just measured.
+    pub fn note_free_space(&self, free: u64) {
+        self.catch_up_pace.set_headroom(free.saturating_sub(self.reserve / 4));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns how many appends of a mebibyte a disk admits in half a second, if 1,000 are offered.
+    async fn admitted(headroom: u64) -> usize {
+        let pace = CatchUpPace::default();
+        pace.set_headroom(headroom);
+        let mut count = 0;
+        for _ in 0..500 {
+            count += [pace.admit(1 << 20), pace.admit(1 << 20)].into_iter().filter(|admitted| *admitted).count();
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        count
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backlog_takes_only_a_part_of_the_free_space_before_the_next_measurement() {
+        assert!((20..=25).contains(&admitted(80 << 20).await));
+        assert_eq!(admitted(10 << 30).await, 1_000);
+    }
+}
