@@ -32,7 +32,10 @@ impl SmallCluster {
             eprintln!("skipped: file systems cannot be mounted here");
             return None;
         };
-        let cluster = Cluster::start_in(disks.iter().map(|disk| disk.0.clone()).collect(), &[]).await;
+        // The default of the first disk, which the harness would otherwise lower.
+        let reserve = format!("{}MiB", (sizes_mib[0] / 4).min(64));
+        let directories = disks.iter().map(|disk| disk.0.clone()).collect();
+        let cluster = Cluster::start_in(directories, &["--reserve", &reserve]).await;
         cluster.s3().create_bucket(BUCKET).await;
         Some(Self { cluster, disks, _directory: directory })
     }

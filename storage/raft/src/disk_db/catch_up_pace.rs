@@ -53,6 +53,11 @@ impl DiskDb {
     pub fn note_free_space(&self, free: u64) {
         self.catch_up_pace.set_headroom(free.saturating_sub(self.reserve / 4));
     }
+
+    /// Whether logs of `log_bytes` may still grow. A compaction can rewrite all of them before it frees anything.
+    pub(crate) fn has_space_to_compact_logs(&self, log_bytes: u64) -> bool {
+        self.catch_up_pace.0.lock().headroom.is_none_or(|headroom| log_bytes <= headroom / 2)
+    }
 }
 
 #[cfg(test)]

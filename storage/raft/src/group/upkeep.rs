@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
 
-use cairn_storage_base::types::{GroupId, ReplicaId};
+use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use cairn_storage_base::{runtime, timer};
 
 use super::replica::{Ended, Replica};
@@ -31,6 +31,7 @@ pub(crate) async fn run(inner: Weak<Inner>) {
         let Some(inner) = inner.upgrade() else { return };
         let tight = tight(&inner.settings);
         round = round.wrapping_add(1);
+        let log_bytes = log_bytes_by_disk(&inner);
         for replica in inner.all() {
             if round.is_multiple_of(ROUNDS_PER_METRICS) {
                 publish(&replica);
@@ -44,7 +45,9 @@ pub(crate) async fn run(inner: Weak<Inner>) {
             } else {
                 // Keep logs shorter on a disk that is short of space.
                 let short = inner.rooms.of(replica.disk.disk()) != SpaceLevel::Ample;
-                purge_if_too_long(&replica, if short { &tight } else { &inner.settings }, short).await;
+                let log_bytes = log_bytes.get(&replica.disk.disk()).copied().unwrap_or(0);
+                let is_tight = short || !replica.disk.has_space_to_compact_logs(log_bytes);
+                purge_if_too_long(&replica, if is_tight { &tight } else { &inner.settings }, short).await;
                 inner.check_starved_members(&replica);
                 replica.receiver.remove_abandoned();
                 replica.log.age_cache();
@@ -60,6 +63,14 @@ pub(crate) async fn run(inner: Weak<Inner>) {
             flush_tombstones(&inner);
         }
     }
+}
+
+fn log_bytes_by_disk(inner: &Inner) -> HashMap<DiskId, u64> {
+    let mut disks = HashMap::new();
+    for replica in inner.all() {
+        *disks.entry(replica.disk.disk()).or_default() += replica.log.bytes();
+    }
+    disks
 }
 
 fn tight(settings: &Settings) -> Settings {
