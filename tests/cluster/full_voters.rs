@@ -89,6 +89,8 @@ impl SmallCluster {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
+        // Neither compactions nor the deletion of a few large objects free enough for these.
+        self.save_inline(inline_count..inline_count + 1_500, 0, WRITERS).await;
         count
     }
 
@@ -170,8 +172,6 @@ async fn in_full_recover_continues_from_a_voter_that_lacks_swept_deletions_only_
     let Some(mut small) = SmallCluster::start([200, 370, 370]).await else { return };
     small.save("kept", 999, LARGE_LEN).await;
     small.starve_first_voter().await;
-    // Deleting one large object frees too little for the voter to catch up with these.
-    small.save_inline(10_000..11_000, 0, WRITERS).await;
     small.delete_large(1).await;
     small.cluster.command(&["gc", "run", "--now", "--yes"]).await.expect("it does not wait for the full voter");
     (0..3).for_each(|node| small.cluster.kill(node));
