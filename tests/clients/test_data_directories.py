@@ -6,6 +6,7 @@ import subprocess
 import pytest
 from conftest import BINARY, Keys, Process, Service
 from ports import free_port
+from server_process import servers
 
 ROOT = Keys("ROOTROOTROOTROOTROOT", "root-secret-of-the-directory-tests")
 ENVIRONMENT = {
@@ -101,3 +102,17 @@ def test_a_cairn_disk_is_untouched_beside_minio_data_and_opens_with_minio_files_
     add_minio_data(disks / "cairn")
     _, s3 = start(disks / "cairn")
     assert s3.get_object(Bucket="kept", Key="key")["Body"].read() == b"value"
+
+
+def test_a_directory_whose_parent_cannot_be_listed_is_accepted(tmp_path):
+    with servers(tmp_path, 1) as [server]:
+        # Root may read any directory, but not from a namespace in which it is an ordinary user.
+        server.wrapper = ["unshare", "--map-user=65534", "--map-group=65534"] if os.geteuid() == 0 else []
+        server.disks[0].mkdir()
+        # Gives the owner what mode 711 gives to others.
+        server.disks[0].parent.chmod(0o311)
+        try:
+            server.start()
+            server.wait_until_ready()
+        finally:
+            server.disks[0].parent.chmod(0o700)

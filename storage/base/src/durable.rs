@@ -50,7 +50,11 @@ pub fn create_dir(path: &Path) -> io::Result<()> {
         }
     }
     // Sync even if the directory existed: a crash may have come between its creation and the fsync.
-    sync_dir(parent(path))
+    match sync_dir(parent(path)) {
+        // A parent with mode 711 cannot be opened. On ext4, XFS and Btrfs, syncing a new directory also commits its entry.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => sync_dir(path),
+        result => result,
+    }
 }
 
 /// Fsyncs a directory, which makes the creation, renaming and removal of its files durable.
