@@ -27,6 +27,13 @@ def test_the_status_and_the_console_show_the_sizes_that_a_client_has_stored(new_
     plain["key"] = os.urandom(101 * KIB)
     plain.upload("key", [os.urandom(103 * KIB)])
     plain["key"] = os.urandom(107 * KIB)
+    plain["source"] = os.urandom(149 * KIB)
+    # Like the move of a large object, this leaves no garbage, because the copy shares its source's chunks.
+    moved = {"Bucket": plain.name, "Key": "moved"}
+    moved["UploadId"] = s3.create_multipart_upload(**moved)["UploadId"]
+    part = s3.upload_part_copy(**moved, PartNumber=1, CopySource=f"{plain.name}/source")["CopyPartResult"]
+    s3.complete_multipart_upload(**moved, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": part["ETag"]}]})
+    del plain["source"]
     upload = s3.create_multipart_upload(Bucket=plain.name, Key="open")["UploadId"]
     for number in (1, 2):
         s3.upload_part(Bucket=plain.name, Key="open", UploadId=upload, PartNumber=number, Body=os.urandom(109 * KIB))
@@ -44,7 +51,7 @@ def test_the_status_and_the_console_show_the_sizes_that_a_client_has_stored(new_
     found = {holder["kind"]: (holder["bytes"], holder["bound"]) for holder in cairn.json("status")["space_holders"]}
     text, page = cairn("status"), Console(node.process, ROOT).get("overview").text
     for kind, in_text, in_console, size, remedy in [
-        ("objects", "objects", "Objects", 107 + 127, "Delete objects"),
+        ("objects", "objects", "Objects", 107 + 127 + 149, "Delete objects"),
         ("old-versions", "old versions", "Earlier versions", 113 + 131, "lifecycle rule"),
         ("history", "history", "History", 137, "cairn snapshot delete"),
         ("deleted-buckets", "deleted buckets", "Deleted buckets", 139, "cairn bucket purge"),

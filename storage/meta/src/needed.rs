@@ -22,6 +22,17 @@ pub(crate) fn needed(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Answer, Met
     if hashes.len() > MAX_HASHES {
         return Ok(Answer::Invalid);
     }
+    Ok(Answer::Referenced(examine(view, hashes)?.is_needed))
+}
+
+pub(crate) struct Examined {
+    /// For each chunk, whether an object or an upload needs it.
+    pub is_needed: Vec<bool>,
+    /// Whether a budget ran out, so that further chunks may count as needed.
+    pub is_partial: bool,
+}
+
+pub(crate) fn examine(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Examined, MetaError> {
     // The holder count of each referring manifest that has any holders.
     let mut holders: HashMap<ManifestId, u64> = HashMap::new();
     let mut referrers = Vec::with_capacity(hashes.len());
@@ -40,18 +51,18 @@ pub(crate) fn needed(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Answer, Met
         budget -= manifests.len();
         referrers.push((manifests, has_more));
     }
-    if !holders.is_empty() {
-        subtract_deleted_holders(view, &mut holders)?;
-    }
+    let is_complete = holders.is_empty() || subtract_deleted_holders(view, &mut holders)?;
+    let is_partial = !is_complete || referrers.iter().any(|(_, has_more)| *has_more);
     let is_needed = |(manifests, has_more): (Vec<ManifestId>, bool)| {
         has_more || manifests.iter().any(|id| holders.contains_key(id))
     };
-    Ok(Answer::Referenced(referrers.into_iter().map(is_needed).collect()))
+    Ok(Examined { is_needed: referrers.into_iter().map(is_needed).collect(), is_partial })
 }
 
 /// Subtracts from `holders` the references held by deleted multipart objects, whose manifests reference those of their
-/// parts until collected. Takes the most recently deleted first, and removes manifests whose count reaches zero.
-fn subtract_deleted_holders(view: &View<'_>, holders: &mut HashMap<ManifestId, u64>) -> Result<(), MetaError> {
+/// parts until collected. Takes the most recently deleted first, and removes manifests whose count reaches zero. Returns
+/// whether the budget sufficed.
+fn subtract_deleted_holders(view: &View<'_>, holders: &mut HashMap<ManifestId, u64>) -> Result<bool, MetaError> {
     let state = view.load::<GroupState>(&view.keys.state())?.unwrap_or_default();
     let range = view.keys.garbage_before(state.garbage_from_ms, UnixMillis::MAX);
     let mut budget = BUDGET;
@@ -72,7 +83,8 @@ fn subtract_deleted_holders(view: &View<'_>, holders: &mut HashMap<ManifestId, u
             })?;
         }
         Ok(budget > 0 && !holders.is_empty())
-    })
+    })?;
+    Ok(budget > 0 || holders.is_empty())
 }
 
 #[cfg(test)]

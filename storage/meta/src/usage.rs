@@ -1,18 +1,23 @@
 //! Measures the kinds of data that a group keeps, with scans of bounded length. Current objects need no scan.
 
-use cairn_storage_api::meta::record::PartRecord;
+use std::collections::BTreeMap;
+
+use cairn_storage_api::meta::record::{Body, PartRecord};
 use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
 use cairn_storage_base::types::{ManifestId, UnixMillis};
 
 use crate::error::MetaError;
+use crate::needed::{self, Examined};
 use crate::overlay::Read;
 use crate::schema::{Cf, KeyRange, sealed_id, timed};
 use crate::stored::history::History;
-use crate::stored::{GroupState, ManifestHeader, VersionHead, decode};
+use crate::stored::{ChunkPage, GroupState, ManifestHeader, ManifestKind, PartPage, VersionHead, decode};
 use crate::view::View;
 
 /// The most records of each kind that are read.
 const MAX_RECORDS: usize = if cfg!(test) { 20 } else { 10_000 };
+/// The most chunks and parts of deleted objects that are examined.
+const MAX_GARBAGE_ENTRIES: usize = if cfg!(test) { 50 } else { 10_000 };
 
 /// Evaluates `Query::SpaceUsage`.
 pub(crate) fn measure(view: &View<'_>) -> Result<SpaceUsage, MetaError> {
@@ -36,12 +41,71 @@ pub(crate) fn measure(view: &View<'_>) -> Result<SpaceUsage, MetaError> {
         usage.uploads = sum(view, &keys.all_parts(), |key, value| Ok(decode::<PartRecord>(value, key)?.size))?;
     }
     if statistics.garbage_manifests > 0 {
-        usage.garbage = sum(view, &keys.garbage_before(garbage_from_ms, UnixMillis::MAX), |key, _| {
-            let (_, id) = timed(key).ok_or_else(|| MetaError::corrupt("garbage entry", key))?;
-            Ok(view.expect::<ManifestHeader>(&keys.manifest(ManifestId(id)))?.size)
-        })?;
+        usage.garbage = measure_garbage(view, &keys.garbage_before(garbage_from_ms, UnixMillis::MAX))?;
     }
     Ok(usage)
+}
+
+/// Returns the bytes that collecting the manifests in `queue` frees. A copy shares the chunks of its source, so each
+/// chunk counts once, and only if no object or upload needs it.
+fn measure_garbage(view: &View<'_>, queue: &KeyRange) -> Result<Measured, MetaError> {
+    let mut contents = Contents::default();
+    let has_more = view.scan(queue, MAX_RECORDS, |key, _| {
+        let (_, id) = timed(key).ok_or_else(|| MetaError::corrupt("garbage entry", key))?;
+        contents.add(view, ManifestId(id))
+    })?;
+    let hashes: Vec<[u8; 32]> = contents.chunk_lens.keys().copied().collect();
+    let Examined { is_needed, is_partial } = needed::examine(view, &hashes)?;
+    let freed = contents.chunk_lens.values().zip(is_needed).filter(|(_, is_needed)| !is_needed);
+    let bytes = freed.map(|(len, _)| u64::from(*len)).fold(contents.inline_bytes, u64::saturating_add);
+    Ok(Measured { bytes, is_partial: is_partial || has_more || contents.is_partial })
+}
+
+/// The data that some manifests list, up to [`MAX_GARBAGE_ENTRIES`].
+#[derive(Default)]
+struct Contents {
+    chunk_lens: BTreeMap<[u8; 32], u32>,
+    /// The parts that are stored in the metadata.
+    inline_bytes: u64,
+    entries: usize,
+    is_partial: bool,
+}
+
+impl Contents {
+    fn add(&mut self, view: &View<'_>, id: ManifestId) -> Result<(), MetaError> {
+        if !self.has_budget() {
+            return Ok(());
+        }
+        let ManifestHeader { kind, .. } = view.expect(&view.keys.manifest(id))?;
+        let has_more = view.scan(&view.keys.pages(id), MAX_GARBAGE_ENTRIES, |key, value| {
+            match kind {
+                _ if !self.has_budget() => {}
+                ManifestKind::Chunks => {
+                    let ChunkPage(chunks) = decode(value, key)?;
+                    self.entries += chunks.len();
+                    self.chunk_lens.extend(chunks.iter().map(|chunk| (chunk.hash, chunk.len)));
+                }
+                ManifestKind::Parts { .. } => {
+                    for part in decode::<PartPage>(value, key)?.0 {
+                        self.entries += 1;
+                        match part.body {
+                            Body::Manifest(child) => self.add(view, child)?,
+                            _ => self.inline_bytes = self.inline_bytes.saturating_add(part.size),
+                        }
+                    }
+                }
+            }
+            Ok(())
+        })?;
+        self.is_partial |= has_more;
+        Ok(())
+    }
+
+    /// Whether more may be read. If not, records that something is left out.
+    fn has_budget(&mut self) -> bool {
+        self.is_partial |= self.entries >= MAX_GARBAGE_ENTRIES;
+        !self.is_partial
+    }
 }
 
 fn sum(
@@ -59,14 +123,39 @@ fn sum(
 
 #[cfg(test)]
 mod tests {
+    use cairn_storage_api::meta::command::NewBody;
     use cairn_storage_api::meta::query::{Answer, Query};
 
     use super::*;
-    use crate::testing::Rig;
+    use crate::testing::{Rig, chunks};
 
     fn garbage(rig: &Rig) -> Measured {
         let Answer::SpaceUsage(usage) = rig.ask(Query::SpaceUsage) else { panic!("not the usage") };
         usage.garbage
+    }
+
+    #[test]
+    fn a_shared_chunk_is_garbage_once_and_only_when_no_object_needs_it() {
+        let mut rig = Rig::with_bucket();
+        let source = rig.put_chunks("source", &[3, 4]);
+        let (mut copy, size) = chunks(source, &[3]);
+        if let NewBody::Chunks { id, .. } = &mut copy {
+            *id = rig.id();
+        }
+        rig.put("copy", copy, size).unwrap();
+        rig.delete("source").unwrap();
+        assert_eq!(garbage(&rig), Measured::exact(4));
+        rig.delete("copy").unwrap();
+        assert_eq!(garbage(&rig), Measured::exact(3 + 4));
+    }
+
+    #[test]
+    fn too_many_chunks_give_a_lower_bound() {
+        let mut rig = Rig::with_bucket();
+        for _ in 0..3 {
+            rig.put_chunks("key", &[1; MAX_GARBAGE_ENTRIES]);
+        }
+        assert_eq!(garbage(&rig), Measured { bytes: MAX_GARBAGE_ENTRIES as u64, is_partial: true });
     }
 
     #[test]

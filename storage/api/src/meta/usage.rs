@@ -40,7 +40,8 @@ pub struct SpaceUsage {
     pub deleted_buckets: Measured,
     /// The parts of open multipart uploads.
     pub uploads: Measured,
-    /// The deleted objects and parts whose manifests await collection.
+    /// The deleted objects and parts whose manifests await collection. Unlike the others, this counts a shared chunk
+    /// once, and not at all while an object or upload needs it.
     pub garbage: Measured,
 }
 
