@@ -1,5 +1,6 @@
 """Metadata on a separate device: `--metadata-dir`, `cairn move-metadata`, and the loss of that device."""
 
+import contextlib
 import json
 import os
 import secrets
@@ -234,3 +235,38 @@ def test_a_full_disk_with_a_metadata_directory_starts_and_serves_reads_and_delet
     (volume / "filler").unlink()
     node.wait_for(is_healthy)
     node.s3.put_object(Bucket="bucket", Key="more", Body=bytes(70_000))
+
+
+def test_a_metadata_volume_that_is_read_only_at_the_start_is_blamed_instead_of_the_disk(mount, new_node):
+    node, volume = new_node(1), mount("256m")
+    node.start("--metadata-dir", volume)
+    node.process.kill()
+    subprocess.run(["mount", "-o", "remount,ro", volume], check=True)
+    refusal = cairn(*node.command, status=1)
+    assert f"the metadata directory {volume}" in refusal and "move-metadata --lost" in refusal
+
+
+@pytest.mark.parametrize("fault", ["fails", pytest.param("hangs", marks=pytest.mark.full)])
+def test_a_metadata_volume_that_stops_working_is_blamed_instead_of_the_disk(new_node, tmp_path, fault):
+    node, image = new_node(1), tmp_path / "image"
+    with image.open("wb") as file:
+        file.truncate(128 << 20)
+    subprocess.run(["mkfs.ext4", "-q", image], check=True)
+    if subprocess.run(["mount", "-o", "loop", image, node.ssd], check=False).returncode:
+        pytest.skip("an image cannot be mounted here")
+    try:
+        node.start("--metadata-dir", node.ssd)
+        node.fill(1)
+        node.wait_for(is_healthy)
+        command = ["mount", "-o", "remount,abort"] if fault == "fails" else ["fsfreeze", "--freeze"]
+        subprocess.run([*command, node.ssd], check=True)
+        # A write notices the failure before the periodic probe does.
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            write = [BINARY, "mb", "s3://other", "--endpoint", node.process.url]
+            subprocess.run(write, env=os.environ | ENVIRONMENT, capture_output=True, timeout=0.5, check=False)
+        problems = node.wait_for(reports("disk-down"))["problems"]
+        [action] = [problem["action"] for problem in problems if problem["kind"] == "disk-down"]
+        assert "cairn move-metadata" in action and "disk remove" not in action, problems
+    finally:
+        subprocess.run(["fsfreeze", "--unfreeze", node.ssd], capture_output=True, check=False)
+        subprocess.run(["umount", "--lazy", node.ssd], check=True)

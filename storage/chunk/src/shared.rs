@@ -35,7 +35,7 @@ pub struct Shared {
     pub can_punch: AtomicBool,
     /// The bytes freed by removing whole segments while `can_punch` is false.
     pub removed_bytes: AtomicU64,
-    failure: OnceLock<String>,
+    failure: OnceLock<Failure>,
     /// Cancelled once `failure` is set.
     pub failed: CancellationToken,
     /// Holds the lock on the directory for as long as anybody uses the store.
@@ -67,7 +67,16 @@ impl Shared {
     /// Permanently marks the disk as failed, so that it rejects all writes. Nothing is retried, because the kernel may
     /// drop the pages of a failed fsync and then report success for the next one.
     pub fn fail(&self, what: &str, error: &dyn std::fmt::Display) {
-        if self.failure.set(format!("{what}: {error}")).is_ok() {
+        self.record_failure(what, error, false);
+    }
+
+    /// Like [`Self::fail`], for an error of the index, which may be on another device than the segments.
+    pub fn fail_index(&self, what: &str, error: &dyn std::fmt::Display) {
+        self.record_failure(what, error, true);
+    }
+
+    fn record_failure(&self, what: &str, error: &dyn std::fmt::Display, is_of_index: bool) {
+        if self.failure.set(Failure { why: format!("{what}: {error}"), is_of_index }).is_ok() {
             tracing::error!(disk = %self.options.label, what, %error, "the disk failed; it takes no more writes");
             self.metrics.failed.set(1.0);
             self.failed.cancel();
@@ -98,14 +107,18 @@ impl Shared {
     }
 
     pub fn failure(&self) -> Option<&str> {
-        self.failure.get().map(String::as_str)
+        self.failure.get().map(|failure| failure.why.as_str())
+    }
+
+    pub fn has_index_failed(&self) -> bool {
+        self.failure.get().is_some_and(|failure| failure.is_of_index)
     }
 
     /// Returns an error if the disk has failed: `Full` if it ran out of space, otherwise `Unavailable`.
     pub fn check(&self) -> Result<(), DiskError> {
-        match self.failure.get() {
+        match self.failure() {
             Some(why) if ballast::is_out_of_space(why) => Err(DiskError::Full),
-            Some(why) => Err(DiskError::Unavailable(why.clone())),
+            Some(why) => Err(DiskError::Unavailable(why.to_owned())),
             None => Ok(()),
         }
     }
@@ -113,6 +126,11 @@ impl Shared {
     pub fn now_ms(&self) -> u64 {
         (self.options.clock)()
     }
+}
+
+struct Failure {
+    why: String,
+    is_of_index: bool,
 }
 
 /// The disk's free space: refreshed periodically from the file system, and counted down in between.

@@ -344,11 +344,16 @@ impl ChunkStore {
         self.shared.failure()
     }
 
+    /// Whether the [failure](Self::failure) is that of the index.
+    pub fn has_index_failed(&self) -> bool {
+        self.shared.has_index_failed()
+    }
+
     /// Marks the store as failed if a lookup has found the index corrupt. Only a rebuild from the segments repairs the
     /// index.
     pub fn check_index(&self) {
         if let Some(damage) = self.shared.index.damage() {
-            self.shared.fail("the chunk index is damaged", &damage);
+            self.shared.fail_index("the chunk index is damaged", &damage);
         }
     }
 

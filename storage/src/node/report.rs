@@ -117,10 +117,7 @@ pub fn disks(inner: &Inner) -> Vec<DiskReport> {
     };
     let mut disks = Vec::new();
     for disk in &open {
-        let down = (!disk.is_up()).then(|| match disk.store.failure() {
-            Some(why) => DiskFailure::of_system(why),
-            None => FailureKind::Hung.because("the disk does not respond"),
-        });
+        let down = (!disk.is_up()).then(|| disk.store_failure().unwrap_or_else(|| disk.hang("does not respond")));
         let space = disk.space();
         let work = if map.layout.uses_ranges() { disk.ranges.work(&map, disk.id()) } else { DiskWork::default() };
         let metadata = disk.metadata_report();

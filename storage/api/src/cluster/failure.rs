@@ -25,7 +25,7 @@ pub enum FailureKind {
     IndexDamaged,
     /// The metadata is missing or corrupt. The chunks may be intact.
     MetadataLost,
-    /// The separate metadata directory is absent.
+    /// The separate metadata directory is absent, or does not respond.
     MetadataDirectoryMissing,
     /// The separate metadata directory is stale, or its device failed.
     MetadataDirectoryFailed,

@@ -3,14 +3,17 @@
 //! A lack of file descriptors is no fault of the disk. Checks that must open a file are then skipped, while the I/O
 //! probe, which keeps its file open, still runs.
 
+use std::fmt::Display;
 use std::io::ErrorKind;
+use std::sync::atomic::Ordering;
 
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
+use cairn_storage_api::cluster::report::METADATA_DIRECTORY;
 use cairn_storage_base::descriptors;
 use cairn_storage_net::cluster::identity::{self, Found};
 
 use super::LocalDisk;
-use crate::node::metadata_dir::{MetadataVolume, failure_of};
+use crate::node::metadata_dir::{MetadataVolume, database_failure, failure_of};
 
 impl LocalDisk {
     /// Checks that the disk is present and working. Blocks on the file system.
@@ -24,10 +27,9 @@ impl LocalDisk {
         self.check_identity()?;
         self.check_volume(MetadataVolume::check_identity)?;
         self.store.check_index();
-        let chunks = self.store.failure().map(|why| format!("the chunk store has failed: {why}"));
         let metadata = self.db.failure().borrow().as_deref().map(|why| format!("the metadata has failed: {why}"));
         // Any other failure takes precedence, because it may forbid reopening.
-        let failures = chunks.into_iter().chain(metadata).map(DiskFailure::of_system);
+        let failures = self.store_failure().into_iter().chain(metadata.map(|why| self.metadata_failure(why)));
         match failures.min_by_key(|failure| failure.kind == FailureKind::NoDescriptors) {
             Some(failure) => Err(failure),
             None => {
@@ -37,8 +39,33 @@ impl LocalDisk {
         }
     }
 
+    /// Returns the failure of the chunk store, if it has failed.
+    pub fn store_failure(&self) -> Option<DiskFailure> {
+        let why = format!("the chunk store has failed: {}", self.store.failure()?);
+        Some(if self.store.has_index_failed() { self.metadata_failure(why) } else { DiskFailure::of_system(why) })
+    }
+
+    /// Classifies an error of the metadata database or the chunk index.
+    pub fn metadata_failure(&self, error: impl Display) -> DiskFailure {
+        database_failure(self.metadata_volume.is_some().then_some(self.metadata_path.as_path()), error)
+    }
+
+    /// Returns the failure for a health check that does not return. `predicate` follows the name of the hung device.
+    pub fn hang(&self, predicate: &str) -> DiskFailure {
+        if !self.is_checking_volume.load(Ordering::Relaxed) {
+            return FailureKind::Hung.because(format!("the disk {predicate}"));
+        }
+        // Like a hung disk, a missing directory is reopened when it returns.
+        let path = self.metadata_path.display();
+        FailureKind::MetadataDirectoryMissing.because(format!("{METADATA_DIRECTORY} {path} {predicate}"))
+    }
+
     fn check_volume(&self, check: fn(&MetadataVolume) -> std::io::Result<()>) -> Result<(), DiskFailure> {
-        match self.metadata_volume.as_deref().map_or(Ok(()), check).map_err(failure_of) {
+        let Some(volume) = &self.metadata_volume else { return Ok(()) };
+        self.is_checking_volume.store(true, Ordering::Relaxed);
+        let result = check(volume);
+        self.is_checking_volume.store(false, Ordering::Relaxed);
+        match result.map_err(failure_of) {
             Err(failure) if failure.kind != FailureKind::NoDescriptors => Err(failure),
             _ => Ok(()),
         }

@@ -41,7 +41,7 @@ pub use self::absent::AbsentDisk;
 use self::cache::DatabaseCache;
 use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
-use super::metadata_dir::{LOST_META, META, MetadataDir, MetadataVolume, failure_of};
+use super::metadata_dir::{LOST_META, META, MetadataDir, MetadataVolume, database_failure, failure_of};
 use super::options::NodeOptions;
 use super::reserve::Reserve;
 
@@ -154,6 +154,8 @@ pub struct LocalDisk {
     /// The contents of `cairn.json` at the last successful identity check, so that unchanged bytes are not parsed
     /// again.
     checked_identity: Mutex<Option<Vec<u8>>>,
+    /// Whether the health check is waiting for the separate metadata directory.
+    is_checking_volume: AtomicBool,
     index_lookups: BlockingShare,
     /// Threads for writes of the node's state files, whose callers time out and write again.
     pub state_writes: BlockingShare,
@@ -203,16 +205,20 @@ impl LocalDisk {
         let _ = ballast::release_if_short(&directory.path, reserve);
         let _ = ballast::release_if_short(&metadata.path(), metadata_reserve);
         let db = memory.open_db_with_reserve(identity.disk, &metadata.database(), metadata_reserve);
+        let separate = metadata.is_separate().then(|| metadata.path());
         let db = db.map_err(|error| match error.is_loss() {
             true => FailureKind::MetadataLost.because(error),
-            false => DiskFailure::of_system(error),
+            false => database_failure(separate.as_deref(), error),
         })?;
         let file_system = memory.file_system(&directory.path).map_err(failure_of)?;
         let (metadata_path, index) = (metadata.path(), metadata.index());
-        let volume = MetadataVolume::open(metadata, identity.disk, metadata_reserve).map_err(failure_of)?;
+        let volume = MetadataVolume::open(metadata, identity.disk, metadata_reserve);
+        let volume = volume
+            .map_err(|error| error.downcast().unwrap_or_else(|error| database_failure(separate.as_deref(), error)))?;
         let store =
             ChunkStore::open_with_index(&directory.path, &index, chunk_options).map_err(|error| match &error {
                 ChunkError::Index(why) if is_corruption(why) => FailureKind::IndexDamaged.because(error),
+                ChunkError::Index(_) => database_failure(separate.as_deref(), error),
                 _ => DiskFailure::of_system(error),
             })?;
         if volume.is_none() {
@@ -233,6 +239,7 @@ impl LocalDisk {
             probe: Probe::new(&directory.path),
             file_system,
             checked_identity: Mutex::default(),
+            is_checking_volume: AtomicBool::new(false),
             index_lookups: BlockingShare::new(runtime::index_readers(options.directories.len())),
             state_writes: BlockingShare::new(MAX_STATE_WRITES),
             directory,

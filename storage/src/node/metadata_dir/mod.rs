@@ -75,6 +75,11 @@ impl MetadataDir {
         self.link.as_ref().map_or_else(|| self.data.clone(), |link| self.data.join(&link.path))
     }
 
+    /// Whether the metadata is in a directory of its own, typically on another device.
+    pub fn is_separate(&self) -> bool {
+        self.link.is_some()
+    }
+
     pub fn database(&self) -> PathBuf {
         self.path().join(META)
     }
@@ -129,6 +134,16 @@ impl MetadataDir {
 /// Returns the failure that an error of this module stands for.
 pub fn failure_of(error: io::Error) -> DiskFailure {
     error.downcast().unwrap_or_else(DiskFailure::of_system)
+}
+
+/// Classifies an error of a disk's metadata database or chunk index. `separate` is the metadata directory, if the disk
+/// has one: a failed device is then that directory's, and the disk's own may be intact.
+pub fn database_failure(separate: Option<&Path>, error: impl std::fmt::Display) -> DiskFailure {
+    match (DiskFailure::of_system(error), separate) {
+        (DiskFailure { kind: FailureKind::Device, why }, Some(path)) => FailureKind::MetadataDirectoryFailed
+            .because(format!("{METADATA_DIRECTORY} {} has failed: {why}", path.display())),
+        (failure, _) => failure,
+    }
 }
 
 /// Describes a failure, with the operator's next step if it is that of a metadata directory.

@@ -62,9 +62,7 @@ async fn wait_for_space(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
             Ok(Ok(Ok(false))) => {}
             Ok(Ok(Err(trouble))) => return Some(trouble),
             Ok(Err(error)) => return Some(FailureKind::Unknown.because(error)),
-            Err(_) => {
-                return Some(FailureKind::Hung.because(format!("the disk did not respond within {POLL_TIMEOUT:?}")));
-            }
+            Err(_) => return Some(disk.hang(&format!("did not respond within {POLL_TIMEOUT:?}"))),
         }
     }
 }

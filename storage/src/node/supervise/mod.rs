@@ -148,7 +148,7 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFailure {
                 inner.replicas.leave_disk(disk.id()).await;
                 let Ok(found) = tokio::time::timeout(HANG_TIMEOUT, &mut check_task).await else {
                     let within = (CHECK_TIMEOUT + HANG_TIMEOUT).as_secs();
-                    return FailureKind::Hung.because(format!("the disk did not respond within {within} seconds"));
+                    return disk.hang(&format!("did not respond within {within} seconds"));
                 };
                 disk.mark_up();
                 found
@@ -324,7 +324,7 @@ pub async fn start_replicas(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool)
     if disk.db.note_read_error(&why) {
         damage::contain(&disk.db).await;
     }
-    Err(DiskFailure::of_system(why))
+    Err(disk.metadata_failure(why))
 }
 
 async fn start_each_replica(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), String> {
