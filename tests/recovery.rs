@@ -164,6 +164,7 @@ async fn recover_does_not_count_a_disk_whose_metadata_cannot_be_opened() {
     assert!(is_done && output.contains("Not counted"), "{output}");
     server.restart().await;
     assert_whole(&server).await;
+    assert!(server.has_logged("all chunks of the recovered metadata exist"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,7 +23,7 @@ from tools import eventually, scaled, wait_for_log
 
 TABLE = re.findall(r': (\w+) = "([\w-]+)"', (TOP / "storage/base/src/supervisor/tasks.rs").read_text())
 # These restart too, but do not run all the time in a plain server.
-AT_STARTUP = ["first-elections", "level", "registration"]
+AT_STARTUP = ["first-elections", "level", "registration", "rollback-audit"]
 ON_DEMAND = ["backup-hold", "membership-change", "read-ahead-sweep", "repair-reports", "transfer-protection"]
 WITH_TLS = ["certificates", "internal-certificates", "self-signed-renewal"]
 OF_GATEWAY = ["cluster-view", "seed-comparison"]

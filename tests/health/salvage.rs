@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use super::{BUCKET, count_unreadable, put_all, start};
-use crate::harness::{Server, body, cairn};
+use super::{BUCKET, count_unreadable, has_problem, put_all, start};
+use crate::harness::{Server, body, cairn, eventually};
 
 /// Small enough to be stored in the metadata.
 const LEN: usize = 2_000;
@@ -15,10 +16,14 @@ async fn killed(name: &str) -> (Server, PathBuf) {
     let mut server = start(1, &[]).await;
     put_all(&server.s3(), 0..OBJECTS, LEN).await;
     server.kill();
+    let file = largest_file(&server, name);
+    (server, file)
+}
+
+fn largest_file(server: &Server, name: &str) -> PathBuf {
     let files = fs::read_dir(server.disks()[0].join("meta/db")).expect("a database").map(|file| file.expect("a file"));
     let matching = files.filter(|file| file.file_name().to_string_lossy().contains(name));
-    let file = matching.max_by_key(|file| file.metadata().expect("its size").len()).expect("a file").path();
-    (server, file)
+    matching.max_by_key(|file| file.metadata().expect("its size").len()).expect("a file").path()
 }
 
 /// Returns the offset of an object's bytes in a write-ahead log.
@@ -95,4 +100,39 @@ async fn the_writes_before_a_lost_sector_of_the_log_are_salvaged_and_the_rest_is
     assert_eq!(count_unreadable(&s3, 0..OBJECTS / 2, LEN).await, 0);
     s3.put(BUCKET, "new", body(0, LEN)).await;
     server.admin(&["fsck", "--verify"]).await.expect("the store is consistent");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn salvaged_objects_whose_chunks_were_collected_are_reported_as_lost() {
+    const CHUNKED: usize = 100_000;
+    let mut server = start(1, &["--gc-grace", "1s"]).await;
+    server.settled().await;
+    let s3 = server.s3();
+    put_all(&s3, 0..3, CHUNKED).await;
+    put_all(&s3, 3..4, LEN).await;
+    for key in ["0", "1"] {
+        s3.delete(BUCKET, key).await;
+    }
+    eventually("the chunks are collected", Duration::from_secs(60), async || {
+        server.admin(&["gc", "run"]).await.expect("garbage is collected");
+        server.status().await["space"]["physical_bytes"].as_u64().is_some_and(|bytes| bytes < 2 * CHUNKED as u64)
+    })
+    .await;
+    server.kill();
+
+    let file = largest_file(&server, ".log");
+    let mut bytes = fs::read(&file).expect("the log is read");
+    let at = offset_of(&bytes, 3).next_multiple_of(512);
+    bytes[at..at + 512].fill(0);
+    fs::write(&file, &bytes).expect("the log is written");
+    recover(&mut server).await;
+
+    let status = server
+        .status_when("the loss is reported", |status| {
+            assert_ne!(status["health"], "healthy");
+            has_problem(status, "data-lost")
+        })
+        .await;
+    assert_eq!(status["lost_chunks"], count_unreadable(&server.s3(), 0..3, CHUNKED).await);
+    assert_eq!(status["lost_chunks"], 2);
 }

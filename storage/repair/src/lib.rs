@@ -43,7 +43,7 @@ pub use options::RepairOptions;
 pub use pace::Pace;
 pub use pressure::fetch_grace;
 pub use progress::WalkProgress;
-pub use ranges::{RangeDisk, RangeProgress, maintain_ranges};
+pub use ranges::{RangeDisk, RangeProgress, audit_all_references, maintain_ranges};
 pub use scrub::{Scrub, scrub_disk};
 pub use walk::walk_disk;
 pub use world::World;

@@ -15,7 +15,8 @@ use tokio_util::task::TaskTracker;
 use super::disk::LocalDisk;
 use super::inner::View;
 use super::{
-    control, form, formation, heartbeat, level, reachability, replace, report, root_leader, space, status, supervise,
+    control, form, formation, heartbeat, level, reachability, replace, report, rollback, root_leader, space, status,
+    supervise,
 };
 
 /// How long startup waits for the metadata groups before it continues without them.
@@ -70,6 +71,7 @@ impl Background {
         self.spawn(tasks::CONTROLLER.run(view.clone(), root_leader::run));
         self.spawn(tasks::LEADER_BALANCE.run(view.clone(), control::spread_leaders));
         self.spawn(tasks::DISK_REPLACEMENT.run(view.clone(), replace::follow));
+        self.spawn(tasks::ROLLBACK_AUDIT.run(view.clone(), rollback::audit_if_due));
         if !inner.options.is_restoring {
             let world: Arc<dyn World> = view.clone();
             repair::start(&world, &inner.options.repair, &self.stop);

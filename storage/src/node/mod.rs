@@ -23,6 +23,7 @@ mod replace;
 mod report;
 mod reserve;
 mod restoring;
+mod rollback;
 mod root_leader;
 mod space;
 mod status;

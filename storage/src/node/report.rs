@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_storage_api::client::Disks;
@@ -88,6 +89,7 @@ pub fn own(inner: &Inner) -> NodeReport {
         unreached_by: inner.reachability.unreached_by(),
         tasks,
         lost_replicas: Some(lost_replicas(inner)),
+        is_audit_due: inner.is_audit_due.load(Ordering::Acquire),
     }
 }
 

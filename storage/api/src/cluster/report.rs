@@ -50,6 +50,8 @@ pub struct NodeReport {
     pub tasks: Vec<TaskProblem>,
     /// The replicas on open disks that have lost their state. `None` from an older release.
     pub lost_replicas: Option<Vec<(GroupId, ReplicaId)>>,
+    /// Whether `cairn recover` has run on the node, which has yet to check that the recovered metadata's chunks exist.
+    pub is_audit_due: bool,
 }
 
 impl NodeReport {

@@ -40,6 +40,7 @@ tasks! {
     FORMATION: Restart = "formation", Some(120);
     SPACE_MONITOR: Restart = "space-monitor", Some(60);
     REGISTRATION: Restart = "registration", None;
+    ROLLBACK_AUDIT: Restart = "rollback-audit", None;
     FIRST_ELECTIONS: Restart = "first-elections", None;
     REPLICA_PLACEMENT: Restart = "replica-placement", Some(600);
     MEMBERSHIP: Restart = "membership", Some(60);

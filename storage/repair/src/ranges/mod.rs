@@ -25,6 +25,7 @@ use cairn_storage_base::types::{ClusterMap, DiskId};
 use cairn_storage_chunk::ChunkStore;
 use tokio::sync::Notify;
 
+pub use self::fill::audit_all_references;
 use crate::{WalkProgress, World};
 
 /// The progress of a disk's tasks, for heartbeats and for the root group's leader.

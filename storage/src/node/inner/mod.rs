@@ -58,6 +58,8 @@ pub struct Inner {
     /// Whether a `cairn recover` on this node has yet to be committed to the cluster map. Until then, the map of any
     /// other recovery is not adopted.
     pub recovering: AtomicBool,
+    /// Whether metadata that `cairn recover` may have rolled back has yet to be audited.
+    pub is_audit_due: AtomicBool,
     /// Notified to send heartbeats immediately. `refresh` is notified to fetch a newer cluster map.
     pub heartbeat_due: Notify,
     pub refresh: Notify,
@@ -111,6 +113,7 @@ impl Inner {
             formation: FormationState::load(&options.directories, identity.cluster),
             reachability: Reachability::default(),
             reports: Reports::new(&identity.siblings, &options.directories),
+            is_audit_due: AtomicBool::new(super::rollback::is_audit_due(&options.directories)),
             options,
             memory,
             replicas,

@@ -33,7 +33,7 @@ pub use salvage::{Salvage, Salvaging};
 use super::disk::{LocalDisk, Memory};
 use super::metadata_dir::with_advice;
 use super::options::NodeOptions;
-use super::{blocking, form, store};
+use super::{blocking, form, rollback, store};
 
 const RESTORE: &str = "Chunks do not name their objects, so restore the cluster from a backup (see \"Back up and \
     restore\" in the documentation)";
@@ -391,6 +391,8 @@ impl Recovering {
 
     async fn write(&self) -> Result<(), StartError> {
         self.check_data_loss()?;
+        let paths: Vec<PathBuf> = self.disks.iter().map(|disk| disk.path().to_owned()).collect();
+        blocking(move || paths.iter().try_for_each(|path| rollback::require_audit(path))).await??;
         let left_out: Vec<DiskId> = self.plan.left_out.iter().map(|sibling| sibling.disk).collect();
         let is_lost = |node: NodeId| self.plan.lost_nodes.iter().any(|lost| lost.id == node);
         let disks = self.kept.iter().flat_map(|kept| &kept.map.disks).filter(|disk| disk.state != DiskState::Removed);

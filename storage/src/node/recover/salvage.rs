@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use crate::node::disk::Memory;
 use crate::node::metadata_dir::MetadataDir;
 use crate::node::options::NodeOptions;
-use crate::node::{blocking, store};
+use crate::node::{blocking, rollback, store};
 
 /// The result of salvaging one disk's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,9 +79,12 @@ impl Salvaging {
     /// Replaces the damaged metadata with the copies, and returns where the originals are kept. Blocks the thread.
     ///
     /// # Errors
-    /// A directory cannot be renamed.
+    /// A directory cannot be written.
     pub fn adopt(self) -> Result<Vec<PathBuf>, StartError> {
         let adopt = |(salvage, copy): (Salvage, Salvaged)| {
+            if salvage.lost_records > 0 {
+                rollback::require_audit(&salvage.directory)?;
+            }
             copy.adopt().map_err(|error| StartError::io(salvage.directory, &error))
         };
         self.salvaged.into_iter().map(adopt).collect()

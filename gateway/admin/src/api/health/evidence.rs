@@ -91,9 +91,16 @@ impl Observation {
         self.examined.unreachable > 0 || self.has_chunks() && !tolerance::covers_all_chunks(&self.overview.map, holds)
     }
 
+    pub(super) fn is_audit_due(&self) -> bool {
+        self.reports.iter().any(|report| report.is_audit_due)
+    }
+
     /// Returns why chunks may lack pieces without being queued for repair or named, as the end of a sentence.
     pub fn why_unchecked(&self) -> Option<String> {
         let map = &self.overview.map;
+        if self.is_audit_due() {
+            return Some("the recovered metadata has not been audited yet".to_owned());
+        }
         if let Some(silent) = self.members().find(|disk| self.is_up(disk.id) && !self.conditions.contains_key(&disk.id))
         {
             return Some(format!("disk {} has not reported its damage", silent.id));

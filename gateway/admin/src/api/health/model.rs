@@ -71,7 +71,11 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
     }
     findings.0.extend(others);
     let progress = work::evaluate(&mut findings, seen, &facts, &spaces);
-    if let Some(why) = &reached.unknown {
+    if seen.is_audit_due() {
+        let cause = "It is not known yet whether all objects can be read after `cairn recover`.";
+        let action = "Wait for the audit of their chunks. It needs every metadata group, and the disks that hold data.";
+        findings.add(Health::Degraded, "audit-running", cause, action);
+    } else if let Some(why) = &reached.unknown {
         let cause = format!("The failures that the cluster survives are unknown, because {why}.");
         findings.add(
             Health::Degraded,
@@ -108,7 +112,9 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
         () if findings.has("restore-unfinished") => Condition::Restoring,
         () if findings.has("data-lost") => Condition::DataLost,
         () if map.lacks_second_node() || seen.lacks_space_for_writes(map) => Condition::WritesFail,
-        () if reached.unknown.is_some() || findings.has("data-unchecked") => Condition::ToleranceUnknown,
+        () if reached.unknown.is_some() || findings.has("data-unchecked") || seen.is_audit_due() => {
+            Condition::ToleranceUnknown
+        }
         () if reached.is_exhausted => Condition::NoTolerance,
         () if seen.members().any(|disk| spaces.is_tight_for_voters(disk.id)) => Condition::NearlyFull,
         () if findings.0.is_empty() && warnings.is_empty() && reached.shortfall.is_none() => Condition::Good,

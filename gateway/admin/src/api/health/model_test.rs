@@ -134,6 +134,13 @@ fn an_unknown_tolerance_is_not_healthy() {
 }
 
 #[test]
+fn the_health_is_unknown_until_recovered_metadata_has_been_audited() {
+    let status = after(|seen| seen.reports[0].is_audit_due = true);
+    assert_eq!((status.health, status.condition), (Health::Degraded, Condition::ToleranceUnknown));
+    assert!(status.tolerance.unknown && kinds(&status) == ["audit-running"], "{status:?}");
+}
+
+#[test]
 fn chunks_that_a_disk_names_as_incomplete_are_looked_up_instead_of_being_unknown() {
     let (mut seen, chunk) = (healthy(), ChunkId { group: GroupId(1), hash: [7; 32] });
     let work = &mut seen.reports[0].disks[0].work;

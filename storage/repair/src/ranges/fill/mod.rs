@@ -11,6 +11,7 @@
 //! - A disk with a new chunk store or index keeps the status `degraded` until it has fetched the pieces of all its
 //!   rows.
 
+mod all_references;
 mod audit;
 mod listing;
 mod pull;
@@ -31,6 +32,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+pub use self::all_references::audit_all_references;
 use self::audit::Audit;
 use self::listing::Listing;
 use self::pull::Puller;

@@ -1,0 +1,85 @@
+//! Audits every reference of the cluster, as is necessary after a rollback of its metadata.
+
+use std::time::Duration;
+
+use cairn_storage_api::client::{Client, ServiceError};
+use cairn_storage_api::cluster::tolerance;
+use cairn_storage_api::meta::{Command, queries};
+use cairn_storage_base::types::{ClusterMap, DiskState, GroupId, ROOT_GROUP};
+
+use super::FillError;
+use super::audit::Audit;
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Queues the needed chunks that cannot be read for repair, so that the status counts them. Returns their number.
+/// Retries until every metadata group has been checked.
+pub async fn audit_all_references(client: &Client) -> u64 {
+    // The map that a node starts with may be a placeholder without groups.
+    let groups: Vec<GroupId> = loop {
+        match client.read(ROOT_GROUP, queries::Map {}).await {
+            Ok(Some(map)) if client.map().epoch >= map.epoch => break map.metadata_groups().collect(),
+            _ => tokio::time::sleep(RETRY_PAUSE).await,
+        }
+    };
+    let mut unreadable = 0;
+    for group in groups {
+        let mut progress = Progress::default();
+        loop {
+            match audit_group(client, group, &mut progress).await {
+                Ok(true) => break,
+                Ok(false) => tracing::debug!(%group, "the audit waits for disks that are down"),
+                Err(error) => tracing::debug!(%group, %error, "failed to audit references; will retry"),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        unreadable += progress.unreadable;
+    }
+    unreadable
+}
+
+#[derive(Default)]
+struct Progress {
+    /// The first byte of the hashes that are next. A retry repeats only those.
+    prefix: u8,
+    unreadable: u64,
+}
+
+/// Continues the audit of a group, and returns whether it is finished.
+async fn audit_group(client: &Client, group: GroupId, progress: &mut Progress) -> Result<bool, FillError> {
+    let failed = |error| FillError::Group(group, error);
+    loop {
+        // Skip the prefixes that no reference has.
+        let after = progress.prefix.checked_sub(1).map(|previous| with_prefix(previous, 0xff));
+        let next = client.read(group, queries::References { after, limit: 1 }).await.map_err(failed)?;
+        let Some(&[prefix, ..]) = next.first() else { return Ok(true) };
+        let map = client.map();
+        let mut audit = Audit::new(client, &map, group, vec![(0, with_prefix(prefix, 0)..=with_prefix(prefix, 0xff))]);
+        let mut unreadable = 0;
+        while let Some(page) = audit.next_unreadable().await? {
+            if page.is_empty() {
+                continue;
+            }
+            if may_need_down_disks(client, &map) {
+                return Ok(false);
+            }
+            unreadable += page.len() as u64;
+            let hashes = page.into_iter().map(|(_, hash)| hash).collect();
+            let queued = client.submit(group, Command::QueueRepair { hashes, known: Vec::new() }).await;
+            queued.map_err(failed)?.map_err(|rejection| failed(ServiceError::Refused(rejection.to_string())))?;
+        }
+        progress.unreadable += unreadable;
+        let Some(next) = prefix.checked_add(1) else { return Ok(true) };
+        progress.prefix = next;
+    }
+}
+
+fn with_prefix(prefix: u8, rest: u8) -> [u8; 32] {
+    std::array::from_fn(|at| if at == 0 { prefix } else { rest })
+}
+
+/// Whether so many disks are down that intact chunks look unreadable, and would flood the repair queue.
+fn may_need_down_disks(client: &Client, map: &ClusterMap) -> bool {
+    map.disks.iter().any(|disk| disk.state != DiskState::Removed && !client.is_up(disk.id))
+        && !tolerance::covers_all_chunks(map, |disk| client.is_up(disk))
+}

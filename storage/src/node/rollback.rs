@@ -1,0 +1,53 @@
+//! Remembers that `cairn recover` may have rolled back metadata, until an audit has checked its references.
+//!
+//! Older metadata can name chunks that garbage collection has since deleted. No disk misses those, so only a pass over
+//! the references finds them. An empty file in each data directory records that this pass is due.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cairn_storage_api::cluster::StartError;
+use cairn_storage_base::{durable, runtime};
+
+use super::inner::View;
+
+const MARKER_FILE: &str = "audit-due";
+/// A status reads the repair queues and the nodes' reports concurrently. This outlasts the difference, so that it cannot
+/// combine the queues from before the audit with a report from after it.
+const STATUS_OVERLAP: Duration = Duration::from_secs(3);
+
+/// Records that an audit is due. Call it before the metadata changes. Blocks the thread.
+pub fn require_audit(directory: &Path) -> Result<(), StartError> {
+    let marker = directory.join(MARKER_FILE);
+    durable::write_atomic(&marker, &[], durable::PRIVATE).map_err(|error| StartError::io(marker, &error))
+}
+
+/// Blocks the thread.
+pub fn is_audit_due(directories: &[PathBuf]) -> bool {
+    directories.iter().any(|directory| directory.join(MARKER_FILE).exists())
+}
+
+/// Runs the audit if one is due. After a restart, it begins again.
+pub async fn audit_if_due(view: Arc<View>) {
+    if !view.inner.is_audit_due.load(Ordering::Acquire) {
+        return;
+    }
+    tracing::info!("checking that the chunks of the recovered metadata exist");
+    let unreadable = cairn_storage_repair::audit_all_references(&view.client).await;
+    if unreadable == 0 {
+        tracing::info!("all chunks of the recovered metadata exist");
+    } else {
+        tracing::error!(
+            chunks = unreadable,
+            "the recovered metadata needs chunks that were not found; run `cairn fsck`"
+        );
+        tokio::time::sleep(STATUS_OVERLAP).await;
+    }
+    view.inner.is_audit_due.store(false, Ordering::Release);
+    let directories = view.inner.options.directories.clone();
+    // A marker that stays only causes another audit.
+    let remove = move || directories.iter().for_each(|path| drop(durable::remove_if_there(&path.join(MARKER_FILE))));
+    let _ = runtime::spawn_blocking(remove).await;
+}
