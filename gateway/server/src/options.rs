@@ -44,6 +44,27 @@ impl ConnectionOptions {
     }
 }
 
+/// The settings that the server needs before its process has a gateway.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct StartupOptions {
+    pub limits: Limits,
+    pub connection: ConnectionOptions,
+    /// The TLS configuration, which may be [provisional](Tls::provisional), or `None` to serve plain HTTP.
+    pub tls: Option<Arc<Tls>>,
+    /// This and the next two fields are those of the gateway's settings. They select the API of a request.
+    pub domains: Vec<String>,
+    pub website_domains: Vec<String>,
+    pub console: bool,
+}
+
+impl StartupOptions {
+    /// Returns options without TLS, domains or a console.
+    pub fn new(limits: Limits, connection: ConnectionOptions) -> Self {
+        Self { limits, connection, tls: None, domains: Vec::new(), website_domains: Vec::new(), console: false }
+    }
+}
+
 /// The server's connection and request limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {

@@ -33,6 +33,11 @@ pub(super) fn handles(head: &request::Parts, target: &Target) -> bool {
     is_check && !target.virtual_host && matches!(head.method, Method::GET | Method::HEAD)
 }
 
+/// Whether a request that this API [`handles`] is the liveness check.
+pub(super) fn is_liveness(target: &Target) -> bool {
+    LIVE.contains(&target.key.as_str())
+}
+
 pub(super) fn respond(incoming: Incoming) -> BoxFuture<'static, Reply> {
     let is_console_port = matches!(incoming.exchange.server.port, Port::Console(_));
     incoming.exchange.set_operation(if is_console_port { "Console" } else { "Own" });

@@ -161,7 +161,7 @@ async fn check_claim(gateway: &Gateway, head: &request::Parts, rules: &Rules) ->
 
 /// Returns the service named in the credential scope, or STS for an unsigned request. An unknown service maps to IAM,
 /// whose signature check then rejects it.
-fn requested_api(headers: &HeaderMap) -> &'static Api {
+pub(super) fn requested_api(headers: &HeaderMap) -> &'static Api {
     match authenticate::scope_part(headers, 1) {
         Some("sts") => &iam::STS,
         _ if !headers.contains_key(header::AUTHORIZATION) => &iam::STS,

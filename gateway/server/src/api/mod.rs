@@ -67,6 +67,30 @@ fn select(port: Port, settings: &Settings, host: &str, head: &request::Parts) ->
     Ok((api, target))
 }
 
+/// What a process without a gateway must know about a request to respond to it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum StartupRequest {
+    Live,
+    Ready,
+    Other(ErrorFormat),
+}
+
+pub(crate) fn classify_during_startup(port: Port, settings: &Settings, head: &mut request::Parts) -> StartupRequest {
+    let Ok((api, target)) = host::take(head).and_then(|host| select(port, settings, &host, head)) else {
+        return StartupRequest::Other(ErrorFormat::Xml);
+    };
+    StartupRequest::Other(match api {
+        Api::Health if health::is_liveness(&target) => return StartupRequest::Live,
+        Api::Health => return StartupRequest::Ready,
+        Api::S3 if s3::is_control(&target, &head.headers) => ErrorFormat::Control,
+        Api::S3 => ErrorFormat::Xml,
+        Api::Website | Api::NotOnConsolePort => ErrorFormat::Html,
+        Api::Console | Api::Admin => ErrorFormat::Json,
+        Api::MinioAdmin => ErrorFormat::Minio,
+        Api::Iam => ErrorFormat::Query(iam::requested_api(&head.headers)),
+    })
+}
+
 /// The innermost service of the middleware's stack.
 pub(crate) fn respond(request: Request) -> BoxFuture<'static, Result<Response, Infallible>> {
     Box::pin(async move { Ok(dispatch(request).await.unwrap_or_else(IntoResponse::into_response)) })

@@ -21,13 +21,14 @@ impl ValidateRequest<Body> for HeadLimits {
     }
 }
 
+pub(crate) fn plain_http_error() -> S3Error {
+    S3Error::with(Code::BadRequest, "The request was sent over HTTP, but this port accepts only HTTPS.")
+}
+
 fn check(request: &Request) -> Result<(), S3Error> {
     let exchange = request.extensions().get::<Exchange>().ok_or(Code::InternalError)?;
     if exchange.level == ServiceLevel::NotSecure {
-        return Err(S3Error::with(
-            Code::BadRequest,
-            "The request was sent over HTTP, but this port accepts only HTTPS.",
-        ));
+        return Err(plain_http_error());
     }
     let (limits, uri, headers) = (&exchange.server.hooks.limits, request.uri(), request.headers());
     let header_len = |(name, value): (&HeaderName, &HeaderValue)| name.as_str().len() + value.len() + 4;

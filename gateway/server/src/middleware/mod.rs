@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, Response, StatusCode};
 use tower::Service as _;
 
+pub(crate) use self::head_limits::plain_http_error;
 use self::outbound::InFlight;
 pub use self::outbound::Outbound;
 use crate::exchange::{BodyState, Exchange, ServiceLevel, render};

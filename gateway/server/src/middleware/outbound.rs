@@ -12,7 +12,7 @@ use cairn_gateway_core::audit::End;
 use cairn_gateway_core::trace::Endless;
 use cairn_gateway_data::ResponseReservation;
 use cairn_gateway_protocol::operation::Operation;
-use cairn_storage_base::request_context::{Phase, Timer};
+use cairn_storage_base::request_context::{Phase, RequestId, Timer};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
@@ -48,7 +48,8 @@ pub struct Outbound {
     reservation: Option<ResponseReservation>,
     /// Runs from one frame until the connection requests the next.
     waiting_for_client: Timer,
-    exchange: Exchange,
+    /// `None` for a response from before the process had a gateway.
+    exchange: Option<Exchange>,
     _in_flight: InFlight,
 }
 
@@ -118,8 +119,28 @@ impl Outbound {
             is_endless,
             reservation,
             waiting_for_client: Timer::default(),
-            exchange,
+            exchange: Some(exchange),
             _in_flight: in_flight,
+        })
+    }
+
+    /// Like [`Self::wrap`], for a request that no gateway has seen.
+    pub(crate) fn unlogged(mut response: Response<axum::body::Body>, id: RequestId) -> Response<Self> {
+        if let Ok(id) = HeaderValue::from_str(id.as_str()) {
+            response.headers_mut().insert(REQUEST_ID, id);
+        }
+        let status = response.status();
+        response.map(|inner| Self {
+            inner,
+            status,
+            sent: 0,
+            failure: None,
+            ended: false,
+            is_endless: false,
+            reservation: None,
+            waiting_for_client: Timer::default(),
+            exchange: None,
+            _in_flight: InFlight::new(),
         })
     }
 }
@@ -130,11 +151,12 @@ impl Body for Outbound {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let this = self.get_mut();
+        let Some(exchange) = &this.exchange else { return Pin::new(&mut this.inner).poll_frame(cx) };
         // An endless response lasts as long as its client wants.
         this.waiting_for_client =
-            if this.is_endless { this.exchange.context.timer(Phase::Client) } else { Timer::default() };
-        let frame = ready!(this.exchange.context.enter(|| Pin::new(&mut this.inner).poll_frame(cx)));
-        this.waiting_for_client = this.exchange.context.timer(Phase::Client);
+            if this.is_endless { exchange.context.timer(Phase::Client) } else { Timer::default() };
+        let frame = ready!(exchange.context.enter(|| Pin::new(&mut this.inner).poll_frame(cx)));
+        this.waiting_for_client = exchange.context.timer(Phase::Client);
         this.ended |= frame.is_none();
         Poll::Ready(frame.map(|frame| {
             let frame = frame.inspect_err(|error| this.failure = Some(error.to_string()))?;
@@ -157,7 +179,9 @@ impl Body for Outbound {
 
 impl Drop for Outbound {
     fn drop(&mut self) {
-        let (elapsed, mut facts) = (self.exchange.started.elapsed(), self.exchange.facts());
+        let Some(exchange) = &self.exchange else { return };
+        let elapsed = exchange.started.elapsed();
+        let mut facts = exchange.facts();
         if let Some(entry) = &mut facts.access_log {
             (entry.ended.sent, entry.ended.total_ms) = (self.sent, milliseconds(elapsed));
         }
@@ -165,12 +189,12 @@ impl Drop for Outbound {
         let is_whole = self.ended || self.inner.is_end_stream();
         facts.trail.ended(&End { operation, status, received, sent, is_whole });
         count(operation, status, elapsed);
-        outcome::record(&self.exchange, &facts, self.failure.is_some());
+        outcome::record(exchange, &facts, self.failure.is_some());
         RECEIVED.increment(received);
         SENT.increment(sent);
         cairn_gateway_core::traffic::count(operation, status, (received, sent), elapsed);
         tracing::debug!(
-            request_id = self.exchange.id(),
+            request_id = exchange.id(),
             operation,
             bucket = facts.bucket,
             status,

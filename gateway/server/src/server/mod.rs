@@ -3,6 +3,7 @@
 mod http2;
 mod lifetime;
 mod slots;
+mod startup;
 pub(crate) mod stream;
 
 use std::net::SocketAddr;
@@ -13,9 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::traffic;
 use cairn_gateway_protocol::origin::Peer;
-use cairn_storage_base::supervisor::tasks;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
@@ -27,17 +26,18 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
 use self::lifetime::Lifetime;
 use self::slots::{Slot, Slots};
+use self::startup::PortHandler;
+pub use self::startup::Startup;
 use self::stream::{Active, ConnectionState, ErrorRenderer, Phase, Stream};
 use crate::accept::{OverflowTasks, accept_freeing};
 use crate::api::s3::Dropped;
 use crate::exchange::{BodyState, ServiceLevel};
 use crate::middleware::inbound::MAX_BODY;
-use crate::middleware::{Handled, Outbound, Service};
-use crate::options::{ConnectionOptions, Hooks, Limits};
+use crate::middleware::{Handled, Outbound};
+use crate::options::{ConnectionOptions, Hooks, Limits, StartupOptions};
 use crate::pace::Closing;
 use crate::socket::Socket;
 use crate::state::Port;
@@ -94,44 +94,54 @@ pub fn serve_with_options(
     options: ConnectionOptions,
     shutdown: BoxFuture<'_, ()>,
 ) -> BoxFuture<'_, ()> {
-    Box::pin(accept_connections(ports, gateway, hooks, options, shutdown))
+    Box::pin(async move {
+        let options = StartupOptions { tls: hooks.tls.clone(), ..StartupOptions::new(hooks.limits, options) };
+        let (startup, serving) = serve_during_startup(ports, options, shutdown);
+        startup.finish(gateway, hooks);
+        serving.await;
+    })
 }
 
-async fn accept_connections(
+/// Like [`serve_with_options`], for a process that has no gateway yet. Until [`Startup::finish`] supplies one, the server
+/// responds to health checks, and tells other clients why it is not ready. Must be called within a Tokio runtime.
+#[inline(never)]
+pub fn serve_during_startup(
     ports: Ports,
-    gateway: Gateway,
-    hooks: Hooks,
-    options: ConnectionOptions,
-    mut shutdown: BoxFuture<'_, ()>,
-) {
-    // Set this before the first request, because the cluster level decides which master key encrypts secrets.
-    let data = gateway.data().clone();
-    gateway.settings().keyring.follow_level(move || data.level());
-    let (limits, tls) = (hooks.limits, hooks.tls.clone());
-    let _watching = tls.clone().map(|tls| AbortOnDropHandle::new(tasks::CERTIFICATES.spawn(tls, Tls::watch)));
-    let slots = Slots::new(limits.connections, limits.connections_per_address);
-    let closing = Arc::new(gateway.listeners().closing.clone());
-    let _sampling =
-        gateway.settings().console.then(|| AbortOnDropHandle::new(tasks::TRAFFIC.spawn((), |()| traffic::sample())));
+    options: StartupOptions,
+    shutdown: BoxFuture<'_, ()>,
+) -> (Startup, BoxFuture<'_, ()>) {
+    let Ports { s3, console } = &ports;
+    let s3_port = console.as_ref().map_or(Port::Both, |listener| Port::S3(listener.local_addr().ok()));
+    let console_port = console.as_ref().map(|_| Port::Console(s3.local_addr().map_or(0, |address| address.port())));
+    let StartupOptions { limits, connection, .. } = options;
+    let startup = Startup::new(s3_port, console_port, options);
+    let shared = Shared {
+        handler: PortHandler { startup: startup.clone(), is_console: false },
+        limits,
+        options: connection,
+        slots: Slots::new(limits.connections, limits.connections_per_address),
+        closing: startup.closing(),
+    };
+    (startup, Box::pin(accept_connections(ports, shared, shutdown)))
+}
+
+async fn accept_connections(ports: Ports, shared: Shared, mut shutdown: BoxFuture<'_, ()>) {
+    let limits = shared.limits;
     let Ports { s3: listener, console } = ports;
     for listener in console.iter().chain([&listener]) {
         if let Err(error) = SockRef::from(listener).listen(BACKLOG) {
             tracing::debug!(%error, "failed to raise the listen backlog");
         }
     }
-    let of_console = Port::Console(listener.local_addr().map_or(0, |address| address.port()));
-    let console = console.map(|listener| (listener, Service::at(of_console, gateway.clone(), hooks.clone())));
-    let port = console.as_ref().map_or(Port::Both, |(listener, _)| Port::S3(listener.local_addr().ok()));
-    let service = Service::at(port, gateway, hooks);
-    let shared = Shared { service, limits, options, tls, slots, closing };
     let close_idle = || shared.slots.evict(None);
     let mut lane = OverflowTasks::default();
     let mut connections = JoinSet::new();
     let mut last_warning: Option<Instant> = None;
     loop {
         let at_console = async {
-            let (listener, service) = console.as_ref()?;
-            Some((accept_freeing(listener, close_idle).await, Shared { service: service.clone(), ..shared.clone() }))
+            let accepted = accept_freeing(console.as_ref()?, close_idle).await;
+            let handler = PortHandler { is_console: true, ..shared.handler.clone() };
+            Some((accepted, Shared { handler, ..shared.clone() }))
         };
         let ((stream, peer), shared) = tokio::select! {
             accepted = accept_freeing(&listener, close_idle) => (accepted, shared.clone()),
@@ -165,7 +175,7 @@ async fn accept_connections(
         }
     }
     drop((listener, console));
-    shared.closing.cancel();
+    shared.handler.startup.close();
     tracing::info!(connections = connections.len(), "stopped accepting connections; finishing in-flight requests");
     let finished = async { while connections.join_next().await.is_some() {} };
     if timeout(limits.shutdown, finished).await.is_err() {
@@ -177,10 +187,9 @@ async fn accept_connections(
 /// State shared by all connections.
 #[derive(Clone)]
 struct Shared {
-    service: Service,
+    handler: PortHandler,
     limits: Limits,
     options: ConnectionOptions,
-    tls: Option<Arc<Tls>>,
     slots: Arc<Slots>,
     closing: Closing,
 }
@@ -191,27 +200,28 @@ async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, slot: O
     let level = if slot.is_some() { ServiceLevel::Full } else { ServiceLevel::HealthOnly };
     let Shared { limits, options: ConnectionOptions { idle_timeout, header_case }, .. } = shared;
     let lifetime = Lifetime { head_timeout: limits.head_timeout, idle_timeout, slot, closing: shared.closing.clone() };
-    let Some(opened) = Box::pin(open(stream, peer, &shared, &lifetime)).await else { return };
-    let is_refused = shared.tls.is_some() && !opened.secure;
+    let tls = shared.handler.startup.tls().await;
+    let Some(opened) = Box::pin(open(stream, peer, tls.as_deref(), &shared, &lifetime)).await else { return };
+    let is_refused = tls.is_some() && !opened.secure;
     let level = if is_refused { ServiceLevel::NotSecure } else { level };
-    let Shared { service, slots, closing, .. } = shared;
+    let Shared { handler, slots, closing, .. } = shared;
     let (peer_info, certificate) = (Peer { address: peer.ip(), secure: opened.secure }, opened.certificate.clone());
     if opened.http2 {
         let tls_version = opened.version;
         metrics::counter!("cairn_s3_http2_connections_total").increment(1);
         let answer = move |mut request: http::Request<_>, level| {
             describe_connection(&mut request, peer_info, tls_version);
-            respond(&service, request, certificate.clone(), level).map(|answer| answer.response)
+            respond(&handler, request, certificate.clone(), level).map(|answer| answer.response)
         };
         let connection = http2::Connection { address: peer.ip(), slot, slots, limits, idle_timeout, closing };
         return Box::pin(connection.serve(opened.stream, answer)).await;
     }
     let refusal = {
-        let service = service.clone();
-        Box::new(move |status| service.refusal(status, peer_info, header_case))
+        let handler = handler.clone();
+        Box::new(move |status| handler.refusal(status, peer_info, header_case))
     };
     let answer = move |request| {
-        respond(&service, request, certificate.clone(), level).map(move |mut handled| {
+        respond(&handler, request, certificate.clone(), level).map(move |mut handled| {
             header_case.apply(&mut handled.response);
             handled
         })
@@ -220,7 +230,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, shared: Shared, slot: O
 }
 
 fn respond<B>(
-    service: &Service,
+    handler: &PortHandler,
     mut request: http::Request<B>,
     certificate: Option<Arc<ClientCertificate>>,
     level: ServiceLevel,
@@ -232,15 +242,21 @@ where
     if let Some(certificate) = certificate {
         request.extensions_mut().insert(certificate);
     }
-    service.serve(request.map(axum::body::Body::new), level)
+    handler.serve(request.map(axum::body::Body::new), level)
 }
 
 /// Performs the TLS handshake, if TLS is configured. Returns `None` if the handshake fails or exceeds `head_timeout`,
 /// at shutdown, if a silent connection is evicted, and after an ACME validation.
-async fn open(stream: TcpStream, peer: SocketAddr, shared: &Shared, lifetime: &Lifetime<'_>) -> Option<Opened> {
+async fn open(
+    stream: TcpStream,
+    peer: SocketAddr,
+    tls: Option<&Tls>,
+    shared: &Shared,
+    lifetime: &Lifetime<'_>,
+) -> Option<Opened> {
     let limits = &shared.limits;
     let socket = Socket::new(stream, limits.min_rate, limits.write_window).with_shutdown(shared.closing.clone());
-    let Some(tls) = &shared.tls else { return Some(Opened::plain(socket)) };
+    let Some(tls) = tls else { return Some(Opened::plain(socket)) };
     let opening = timeout(limits.head_timeout, async {
         tokio::select! {
             biased;

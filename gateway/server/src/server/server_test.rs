@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::*;
+use crate::middleware::Service;
 
 pub(crate) struct Server {
     pub address: SocketAddr,
@@ -481,7 +482,8 @@ fn lifetime() -> Lifetime<'static> {
 fn in_memory() -> tokio::io::DuplexStream {
     let ((client, server), limits) = (tokio::io::duplex(64), Limits::default());
     let service = Service::new(Fake::default().gateway(), hooks(limits));
-    let handler = move |request| respond(&service, request, None, ServiceLevel::Full);
+    let handler =
+        move |request: http::Request<Incoming>| service.serve(request.map(axum::body::Body::new), ServiceLevel::Full);
     let (peer, refusal) = (([127, 0, 0, 1], 1).into(), Box::new(|_| Bytes::new()));
     tokio::spawn(serve_http1(Opened::plain(server), peer, refusal, handler, limits, lifetime(), ServiceLevel::Full));
     client

@@ -48,6 +48,14 @@ impl Certificate {
         Self::from_pem(files, &read(&files.certificate)?, &read(&files.key)?)
     }
 
+    /// Generates a self-signed certificate that is never saved.
+    pub(super) fn temporary() -> Result<Self, TlsError> {
+        let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]);
+        let generated = generated.map_err(|error| Error::General(error.to_string()))?;
+        let files = Files { certificate: PathBuf::new(), key: PathBuf::new() };
+        Self::from_pem(&files, generated.cert.pem().as_bytes(), generated.signing_key.serialize_pem().as_bytes())
+    }
+
     /// Parses a certificate chain and a private key in PEM format. `files` are the paths that they were read from, or
     /// will be written to.
     pub(super) fn from_pem(files: &Files, chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {

@@ -103,6 +103,7 @@ pub struct Tls {
     poll_interval: Duration,
     /// Hash of the certificate files' contents at startup.
     initial_fingerprint: Fingerprint,
+    is_provisional: bool,
 }
 
 /// An accepted connection and its negotiated properties.
@@ -130,6 +131,21 @@ impl Tls {
     /// A file is unreadable or invalid.
     pub fn load(files: Vec<Files>, options: &TlsOptions) -> Result<Arc<Self>, TlsError> {
         Self::with_poll_interval(files, options, POLL_INTERVAL).map(Arc::new)
+    }
+
+    /// Returns a configuration that serves only until startup has finished, for a process that creates its own
+    /// certificate by then. It has the `existing` certificate, or else a new one that no client trusts.
+    ///
+    /// # Errors
+    /// The client CA's file is invalid, or no key can be generated.
+    pub fn provisional(existing: Option<Certificate>, options: &TlsOptions) -> Result<Arc<Self>, TlsError> {
+        let tls = Self::with_poll_interval(Vec::new(), options, POLL_INTERVAL)?;
+        tls.served.certificates.write().push(existing.map_or_else(Certificate::temporary, Ok)?);
+        Ok(Arc::new(Self { is_provisional: true, ..tls }))
+    }
+
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.is_provisional
     }
 
     /// Serves a certificate from an ACME server, contacted through `client`. The first certificate is ordered once the
@@ -169,7 +185,15 @@ impl Tls {
         let mut config = config.with_cert_resolver(served.clone());
         config.max_fragment_size = Some(cairn_storage_api::tls::RECORD_LEN);
         config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-        Ok(Self { config, http2: options.http2, acme: None, served, poll_interval, initial_fingerprint })
+        Ok(Self {
+            config,
+            http2: options.http2,
+            acme: None,
+            served,
+            poll_interval,
+            initial_fingerprint,
+            is_provisional: false,
+        })
     }
 
     /// Performs the TLS handshake if the client starts one. Returns `None` for an ACME tls-alpn-01 validation.

@@ -79,7 +79,7 @@ async fn respond(
             let failure = sleep(SECOND).map(|()| Err(io::Error::other("lost")));
             AnyBody::from_stream(stream::iter([Ok("begin")]).chain(failure.into_stream()))
         }
-        _ => return crate::server::respond(&service, request, None, manner).await.response.map(AnyBody::new),
+        _ => return service.serve(request.map(axum::body::Body::new), manner).await.response.map(AnyBody::new),
     })
 }
 

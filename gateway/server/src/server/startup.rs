@@ -1,0 +1,246 @@
+//! Responds on the S3 port until the process has a gateway, and then passes all requests to that.
+//!
+//! Health checks get their response at once. Any other request is held for a short time, so that it succeeds after an
+//! ordinary start, and otherwise gets a 503 with the reason. No signature can be checked yet, so anybody sees that reason.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::response::IntoResponse;
+use bytes::Bytes;
+use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::settings::Settings;
+use cairn_gateway_core::traffic;
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_gateway_protocol::origin::Peer;
+use cairn_storage_base::request_context::RequestId;
+use cairn_storage_base::supervisor::tasks;
+use futures::future::Either;
+use http::{HeaderValue, Method, Request, StatusCode, header};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::api::{self, StartupRequest};
+use crate::exchange::{BodyState, ServiceLevel, render};
+use crate::header_case::HeaderCase;
+use crate::middleware::{Handled, Outbound, Service, plain_http_error};
+use crate::options::{Hooks, StartupOptions};
+use crate::pace::Closing;
+use crate::retry;
+use crate::state::Port;
+use crate::tls::Tls;
+
+/// For how long after the port has opened requests are held while the process does work of its own.
+const MAX_HOLD_TIME: Duration = Duration::from_secs(10);
+/// For how long requests are held once the process waits for something that may never happen.
+const BLOCKED_HOLD_TIME: Duration = Duration::from_secs(1);
+
+/// The handle through which a starting process tells its server what it is doing. Cheap to clone.
+#[derive(Clone)]
+pub struct Startup(Arc<State>);
+
+struct State {
+    s3_port: Port,
+    console_port: Option<Port>,
+    /// Has only the settings that select a request's API.
+    routing: Settings,
+    certificates: Certificates,
+    max_hold_until: Instant,
+    progress: watch::Sender<Progress>,
+    running: OnceLock<Running>,
+    closing: Closing,
+}
+
+#[derive(Clone, Copy)]
+struct Progress {
+    reason: &'static str,
+    hold_until: Instant,
+}
+
+struct Running {
+    gateway: Gateway,
+    s3: Service,
+    console: Option<Service>,
+    /// Replaces provisional certificates.
+    certificates: Option<Certificates>,
+    _sampling: Option<AbortOnDropHandle<()>>,
+}
+
+/// A port's TLS configuration, and the task that keeps it up to date.
+struct Certificates {
+    tls: Option<Arc<Tls>>,
+    _watching: Option<AbortOnDropHandle<()>>,
+}
+
+impl Certificates {
+    fn watch(tls: Option<Arc<Tls>>) -> Self {
+        let lasting = tls.clone().filter(|tls| !tls.is_provisional());
+        Self { tls, _watching: lasting.map(|tls| AbortOnDropHandle::new(tasks::CERTIFICATES.spawn(tls, Tls::watch))) }
+    }
+
+    fn are_provisional(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.is_provisional())
+    }
+}
+
+impl Startup {
+    pub(super) fn new(s3_port: Port, console_port: Option<Port>, options: StartupOptions) -> Self {
+        let StartupOptions { tls, domains, website_domains, console, .. } = options;
+        let max_hold_until = Instant::now() + MAX_HOLD_TIME;
+        Self(Arc::new(State {
+            s3_port,
+            console_port,
+            routing: Settings { domains, website_domains, console, ..Settings::default() },
+            certificates: Certificates::watch(tls),
+            max_hold_until,
+            progress: watch::Sender::new(Progress {
+                reason: "It is reading its settings.",
+                hold_until: max_hold_until,
+            }),
+            running: OnceLock::new(),
+            closing: Closing::default(),
+        }))
+    }
+
+    /// Reports work that ends by itself. `reason` is one or more sentences, and must reveal nothing about the deployment.
+    pub fn report_work(&self, reason: &'static str) {
+        self.report(Progress { reason, hold_until: self.0.max_hold_until });
+    }
+
+    /// Like [`Self::report_work`], for a wait that depends on other processes or on the operator.
+    pub fn report_wait(&self, reason: &'static str) {
+        self.report(Progress { reason, hold_until: self.0.max_hold_until.min(Instant::now() + BLOCKED_HOLD_TIME) });
+    }
+
+    fn report(&self, new: Progress) {
+        if self.0.progress.borrow().reason != new.reason {
+            self.0.progress.send_replace(new);
+        }
+    }
+
+    /// Passes the held requests, and all later ones, to `gateway`. The certificates of `hooks` replace
+    /// [provisional](Tls::provisional) ones. Only the first call has an effect.
+    #[inline(never)]
+    pub fn finish(&self, gateway: Gateway, hooks: Hooks) {
+        let state = &self.0;
+        state.running.get_or_init(|| {
+            // Set this before the first request, because the cluster level decides which master key encrypts secrets.
+            let data = gateway.data().clone();
+            gateway.settings().keyring.follow_level(move || data.level());
+            let sample = || AbortOnDropHandle::new(tasks::TRAFFIC.spawn((), |()| traffic::sample()));
+            Running {
+                s3: Service::at(state.s3_port, gateway.clone(), hooks.clone()),
+                console: state.console_port.map(|port| Service::at(port, gateway.clone(), hooks.clone())),
+                certificates: state.certificates.are_provisional().then(|| Certificates::watch(hooks.tls)),
+                _sampling: gateway.settings().console.then(sample),
+                gateway,
+            }
+        });
+        state.progress.send_modify(|_| ());
+    }
+
+    pub(super) fn closing(&self) -> Closing {
+        self.0.closing.clone()
+    }
+
+    /// Tells connections and long-lived requests that the server is shutting down.
+    pub(super) fn close(&self) {
+        self.0.closing.cancel();
+        if let Some(running) = self.0.running.get() {
+            running.gateway.listeners().closing.cancel();
+        }
+    }
+
+    /// Returns the TLS configuration for a new connection. A client may already trust the lasting certificate, so this
+    /// falls back on a provisional one only when requests are no longer held.
+    pub(super) async fn tls(&self) -> Option<Arc<Tls>> {
+        if self.0.certificates.are_provisional() {
+            Box::pin(self.hold()).await;
+        }
+        let replaced = self.0.running.get().and_then(|running| running.certificates.as_ref());
+        replaced.unwrap_or(&self.0.certificates).tls.clone()
+    }
+
+    /// Returns when the gateway runs, when requests are no longer held, or at shutdown.
+    async fn hold(&self) {
+        let mut progress = self.0.progress.subscribe();
+        while self.0.running.get().is_none() {
+            let hold_until = progress.borrow().hold_until;
+            tokio::select! {
+                _ = progress.changed() => {}
+                () = sleep_until(hold_until) => return,
+                () = self.0.closing.cancelled() => return,
+            }
+        }
+    }
+}
+
+/// The request handler of one port. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct PortHandler {
+    pub startup: Startup,
+    pub is_console: bool,
+}
+
+impl PortHandler {
+    fn service(&self) -> Option<&Service> {
+        let running = self.startup.0.running.get()?;
+        Some(running.console.as_ref().filter(|_| self.is_console).unwrap_or(&running.s3))
+    }
+
+    pub fn serve(&self, request: Request<Body>, level: ServiceLevel) -> impl Future<Output = Handled> + use<> {
+        match self.service() {
+            Some(service) => Either::Left(service.serve(request, level)),
+            None => Either::Right(Box::pin(self.clone().serve_during_startup(request, level))),
+        }
+    }
+
+    /// See [`Service::refusal`].
+    pub fn refusal(&self, status: StatusCode, peer: Peer, header_case: HeaderCase) -> Bytes {
+        match self.service() {
+            Some(service) => service.refusal(status, peer, header_case),
+            None => render::message(&Code::BadRequest.into(), RequestId::random().as_str(), "", header_case),
+        }
+    }
+
+    async fn serve_during_startup(self, request: Request<Body>, level: ServiceLevel) -> Handled {
+        let state = &self.startup.0;
+        let (mut head, body) = request.into_parts();
+        let port = state.console_port.filter(|_| self.is_console).unwrap_or(state.s3_port);
+        let kind = api::classify_during_startup(port, &state.routing, &mut head);
+        if level == ServiceLevel::Full && matches!(kind, StartupRequest::Other(_)) {
+            self.startup.hold().await;
+            if let Some(service) = self.service() {
+                return service.serve(Request::from_parts(head, body), level).await;
+            }
+        }
+
+        let id = RequestId::random();
+        let message = format!("Cairn is starting. {}", state.progress.borrow().reason);
+        let render_error = |error, format| render::error(&error, format, head.uri.path(), id.as_str(), "");
+        let mut response = match kind {
+            _ if level == ServiceLevel::NotSecure => render_error(plain_http_error(), render::ErrorFormat::Xml),
+            StartupRequest::Live => "live\n".into_response(),
+            StartupRequest::Ready => {
+                (StatusCode::SERVICE_UNAVAILABLE, format!("not ready\n{message}\n")).into_response()
+            }
+            StartupRequest::Other(format) => render_error(S3Error::with(Code::ServiceUnavailable, message), format),
+        };
+        retry::add_delay_headers(&mut response);
+        response.headers_mut().insert(header::SERVER, HeaderValue::from_static("Cairn"));
+        if head.method == Method::HEAD {
+            *response.body_mut() = Body::empty();
+        }
+        let left = if body.is_end_stream() { BodyState::Finished } else { BodyState::NotBegun };
+        if left != BodyState::Finished || head.headers.contains_key(header::EXPECT) {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        Handled { response: Outbound::unlogged(response, id), left }
+    }
+}
+
+#[cfg(test)]
+#[path = "startup_test.rs"]
+mod tests;
