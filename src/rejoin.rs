@@ -22,20 +22,19 @@ use crate::options::Settings;
 const RESTART_FAILED: &str = "failed to restart the gateway after it left the wrong cluster; start it again";
 
 /// Tracks whether the gateway must leave its cluster.
+#[derive(Default)]
 pub struct Rejoin(CancellationToken);
 
 impl Rejoin {
     /// Starts comparing the cluster of `client` with those at the other `--join` addresses.
-    pub fn watch(client: Client, settings: &Settings, credentials: Arc<Credentials>) -> Self {
-        let due = CancellationToken::new();
-        let rejoin = Self(due.clone());
+    pub fn watch(&self, client: Client, settings: &Settings, credentials: Arc<Credentials>) {
+        let due = self.0.clone();
         let (state, protocol) = ((client, settings.join.clone(), credentials, due), settings.calls.protocol);
         tasks::SEED_COMPARISON.spawn(state, move |(client, seeds, credentials, due)| async move {
             let Some(problem) = remote::seeds::watch(client, seeds, credentials, protocol).await else { return };
             tracing::error!(cause = problem.cause, action = problem.action, "restarting to leave the wrong cluster");
             due.cancel();
         });
-        rejoin
     }
 
     /// Resolves when the gateway must leave its cluster, or shutdown is requested.

@@ -74,6 +74,12 @@ impl SelfSigned {
         Ok(own)
     }
 
+    /// Returns the newest saved certificate, if there is one. Writes nothing. Blocks the thread.
+    pub fn find_saved(directories: &[PathBuf]) -> Option<Certificate> {
+        let saved = crate::survey::each(directories, |directory| Certificate::load(&files_in(directory)).ok());
+        saved.into_iter().flatten().flatten().max_by_key(Certificate::begins)
+    }
+
     fn copy_to_all(&self) {
         for directory in self.directories.iter().filter(|directory| is_data_directory(directory)) {
             if let Err(error) = self.copy_to(&files_in(directory)) {

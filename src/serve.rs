@@ -15,18 +15,19 @@ use cairn_gateway::events::Events;
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::replication::{self, Link, Sender};
 use cairn_gateway::server::tls::Tls;
-use cairn_gateway::server::{ConnectionOptions, Hooks, Limits, serve_with_options};
+use cairn_gateway::server::{ConnectionOptions, Hooks, Limits, Ports, Startup, StartupOptions, serve_during_startup};
 use cairn_gateway::sse::NamedKeys;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::Credentials;
 use cairn_storage::descriptors;
 use cairn_storage::memory::{self, Part};
-use cairn_storage::node::{Node, NodeOptions};
+use cairn_storage::node::{Node, NodeOptions, StageObserver};
 use cairn_storage::seal::Keyring;
 use cairn_storage::supervisor::tasks;
 use cairn_storage::types::ClusterSettings;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::banner::{Endpoints, SecretKey};
@@ -60,6 +61,12 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// What clients are told during the stages of startup that are not the node's; see [`Startup`].
+const LOADING_KEYS: &str = "It is waiting for its master keys.";
+const DERIVING_KEYS: &str = "It is deriving its internal certificates.";
+const CONNECTING: &str = "It is waiting for a storage node at the --join addresses. Its log has the errors.";
+const LOADING_USERS: &str = "It is loading the users and buckets.";
+
 /// Runs a storage node and a gateway in one process until a shutdown signal arrives. `is_ephemeral` tells that the
 /// caller removes the directory afterwards.
 ///
@@ -84,10 +91,21 @@ pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_epheme
     let (audit, events) = (audit(&settings)?, settings.events.load()?);
     let (named_keys, links) = (settings.kms.load()?, settings.replication.load()?);
     let own_directories = directories.clone();
+    let early_tls = match settings.tls {
+        TlsCertificates::SelfSigned => match shutdown.unless(provisional_tls(directories.clone(), &settings)).await {
+            Some(tls) => Some(tls?),
+            None => return Ok(()),
+        },
+        _ => given.clone(),
+    };
+    let (startup, serving) = start_serving(listener, &settings, early_tls, shutdown.clone().requested().boxed());
+    startup.report_wait(LOADING_KEYS);
     let Some(options) = shutdown.unless(node_options(directories.clone(), &settings)).await else { return Ok(()) };
     let options = options.map(|options| NodeOptions { root: first_start.root.clone().or(options.root), ..options });
-    let Some(node) = shutdown.unless(Node::start_with_reserve(options?, settings.reserve)).await else { return Ok(()) };
+    let starting = Node::start_observed(options?, settings.reserve, stage_observer(startup.clone()));
+    let Some(node) = shutdown.unless(starting).await else { return Ok(()) };
     let node = node?;
+    startup.report_work(LOADING_USERS);
     first_start.save_keys(&directories, node.root_credentials().0)?;
     if let Some(url) = adopted {
         url.remember(directories.clone()).await;
@@ -142,15 +160,12 @@ pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_epheme
     if was_ready {
         shutdown.unless(logs.refresh_users()).await;
     }
-    let stop = shutdown.clone().requested().boxed();
-    let serving = serve_with_options(listener, gateway, hooks, connection_options(&settings), stop);
-    // MinIO's users wait for the liveness check and then expect their buckets, so a first start serves only once they
-    // exist. Dropping `hold` releases the server.
-    let (hold, released) = tokio::sync::oneshot::channel::<()>();
-    let hold = first_start.is_new.then_some(hold);
-    let serving = released.then(|_| serving).boxed();
+    // MinIO's users wait for the liveness check and then expect their buckets, so a first start holds their requests
+    // until those exist.
+    if !first_start.is_new {
+        startup.finish(gateway.clone(), hooks.clone());
+    }
     let started = async {
-        let _hold = hold;
         if !was_ready {
             readiness::wait_for_node(&node).await;
             logs.refresh_users().await;
@@ -169,6 +184,7 @@ pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_epheme
             logging::announce(render_banner(&endpoints, &node, &directories)).await;
         }
         announced.store(true, Ordering::Release);
+        startup.finish(gateway, hooks);
         ready_file.as_ref().map_or(Ok(()), |file| file.write(&endpoints, root))
     };
     let served = serve_after(started, serving, &shutdown).await;
@@ -180,13 +196,35 @@ pub async fn server(directories: Vec<PathBuf>, mut settings: Settings, is_epheme
     served
 }
 
-/// Runs `serving` until shutdown, and meanwhile the last steps of startup. If those fail, the process shuts down.
+/// Starts responding on the S3 port, and returns the server's handle and its task, which ends after `stop`.
+fn start_serving(
+    ports: Ports,
+    settings: &Settings,
+    tls: Option<Arc<Tls>>,
+    stop: BoxFuture<'static, ()>,
+) -> (Startup, JoinHandle<()>) {
+    let mut options = StartupOptions::new(limits(settings), connection_options(settings));
+    options.tls = tls;
+    options.domains.clone_from(&settings.domains);
+    options.website_domains.clone_from(&settings.website_domains);
+    options.console = settings.console != ConsolePort::Off;
+    let (startup, serving) = serve_during_startup(ports, options, stop);
+    (startup, tasks::S3_LISTENER.spawn(serving))
+}
+
+fn stage_observer(startup: Startup) -> StageObserver {
+    Arc::new(move |stage| match stage.is_wait() {
+        true => startup.report_wait(stage.description()),
+        false => startup.report_work(stage.description()),
+    })
+}
+
+/// Waits until `serving` has shut down, and meanwhile runs the last steps of startup. If those fail, the process shuts down.
 async fn serve_after(
     startup: impl Future<Output = Result<()>>,
-    serving: BoxFuture<'static, ()>,
+    serving: JoinHandle<()>,
     shutdown: &Shutdown,
 ) -> Result<()> {
-    let serving = tasks::S3_LISTENER.spawn(serving);
     let started = shutdown.unless(Box::pin(startup)).await.unwrap_or(Ok(()));
     if started.is_err() {
         shutdown.request();
@@ -260,12 +298,19 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     let (named_keys, links) = (settings.kms.load()?, settings.replication.load()?);
     let (listener, endpoints) = listeners::bind(&settings).await?;
     let ready_file = settings.startup.ready_file.as_deref().map(ReadyFile::prepare).transpose()?;
+    let rejoin = Rejoin::default();
+    let (startup, serving) =
+        start_serving(listener, &settings, tls.clone(), rejoin.or_shutdown(shutdown.clone()).boxed());
+    startup.report_wait(LOADING_KEYS);
     let Some(master_keys) = shutdown.unless(settings.master_keys.load()).await else { return Ok(()) };
+    startup.report_work(DERIVING_KEYS);
     let keyring = master_keys?.with_that_of_cluster(&secret)?;
     let credentials = Credentials::new(&secret, settings.calls.certificates.as_ref())?;
+    startup.report_wait(CONNECTING);
     let connecting = remote::connect(&settings.join, credentials.clone(), settings.calls.protocol, CONNECT_TIMEOUT);
     let Some(client) = shutdown.unless(connecting).await else { return Ok(()) };
     let client = client?;
+    startup.report_work(LOADING_USERS);
     let (gateway, sender) =
         build_gateway(client.clone(), keyring, &settings, (audit.clone(), events, named_keys, links))?;
     let provisioned = Arc::new(AtomicBool::new(provisioning.is_none()));
@@ -295,9 +340,8 @@ pub async fn gateway(settings: Settings) -> Result<()> {
     };
     logging::announce(announcement).await;
     let logs = gateway.clone();
-    let rejoin = Rejoin::watch(client.clone(), &settings, credentials);
-    let stop = rejoin.or_shutdown(shutdown.clone()).boxed();
-    let serving = serve_with_options(listener, gateway, hooks, connection_options(&settings), stop);
+    rejoin.watch(client.clone(), &settings, credentials);
+    startup.finish(gateway, hooks);
     let started = async {
         if provisioning.is_some() || ready_file.is_some() {
             readiness::wait_for_cluster(&client).await;
@@ -437,6 +481,12 @@ async fn configured_certificates(settings: &Settings) -> Result<Option<Arc<Tls>>
         }
         TlsCertificates::None | TlsCertificates::SelfSigned => Ok(None),
     }
+}
+
+/// Returns the TLS configuration for the time before the node has started, when no certificate can be saved yet.
+async fn provisional_tls(directories: Vec<PathBuf>, settings: &Settings) -> Result<Arc<Tls>> {
+    let saved = tokio::task::spawn_blocking(move || SelfSigned::find_saved(&directories)).await?;
+    Tls::provisional(saved, &settings.tls_options).context("TLS")
 }
 
 /// Loads or creates the self-signed certificate. A hung disk delays this by at most `CERTIFICATE_TIMEOUT`.

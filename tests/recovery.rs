@@ -86,8 +86,7 @@ async fn in_full_two_volumes_of_three_that_are_mounted_late_are_taken_back() {
     let disks = server.disks().to_vec();
     disks[1..].iter().for_each(|disk| unmount(disk));
     server.spawn();
-    eventually("it serves", WAIT_TIMEOUT, async || responds_ok(&format!("{}/_cairn/health/live", server.url())).await)
-        .await;
+    status_with(&server.url(), &["is unavailable"]).await;
     server.kill();
     disks[1..].iter().for_each(|disk| mount(disk));
     server.restart().await;

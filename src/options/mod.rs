@@ -281,7 +281,7 @@ pub struct SettingArgs {
     /// Free space to keep on each disk [default: 1GiB]
     ///
     /// Below it, requests that add data are refused. Deletes still work. Unless this is set, a disk under 10 GiB keeps a
-    /// tenth of its size or 64 MiB, whichever is more, but at most a quarter.
+    /// tenth of its size or 64 MiB, whichever is more, but at most a quarter. A value under 8 MiB is raised to that.
     #[arg(long, env = "CAIRN_RESERVE", value_name = "SIZE", help_heading = section::STORAGE)]
     #[serde(deserialize_with = "text")]
     pub reserve: Option<ByteSize>,

@@ -15,7 +15,7 @@ use crate::harness::{Server, SmallDisk, body, eventually, flip_byte, segments};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_byte_is_never_served_and_is_healed_from_another_copy() {
-    let server = Server::start(3, &["--reserve", "1MiB"]).await;
+    let server = Server::start(3, &[]).await;
     let s3 = server.s3();
     s3.create_bucket("rot").await;
     let bytes = body(1, 200_000);

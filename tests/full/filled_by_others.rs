@@ -2,8 +2,10 @@
 //! the cause, and they resume when space returns.
 
 use std::fs::{self, File};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
@@ -26,10 +28,14 @@ struct Rig {
 impl Rig {
     /// A server with `directories` on one small file system, and two objects.
     async fn start(directories: usize) -> Option<Self> {
+        Self::start_with(directories, &[]).await
+    }
+
+    async fn start_with(directories: usize, arguments: &[&str]) -> Option<Self> {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let disk = mount(directory.path(), 1, 192 * directories as u32)?.remove(0);
         let paths = (0..directories).map(|number| disk.0.join(format!("data{number}"))).collect();
-        let server = Server::start_on(directory, paths, &["--metadata-groups", "1"]).await;
+        let server = Server::start_on(directory, paths, &[&["--metadata-groups", "1"], arguments].concat()).await;
         let s3 = server.s3();
         s3.create_bucket("full").await;
         s3.put("full", "small", body(1, 100)).await;
@@ -50,6 +56,26 @@ impl Rig {
         }
         take_space(&self.other().join("all"), 0);
         self.server.send_signal(Signal::CONT);
+    }
+
+    /// Takes all free bytes, and any that become free until the result is dropped.
+    fn keep_filling(&self) -> mpsc::Sender<()> {
+        let path = self.other().join("filler");
+        take_space(&path, 0);
+        let mut file = File::options().append(true).open(path).expect("the filler");
+        let (running, stopped) = mpsc::channel();
+        std::thread::spawn(move || {
+            while stopped.recv_timeout(Duration::from_millis(1)) == Err(mpsc::RecvTimeoutError::Timeout) {
+                while file.write_all(&[0; 64 << 10]).is_ok() {}
+            }
+        });
+        running
+    }
+
+    async fn assert_waits_for_space(&self) {
+        eventually("the log names the disk", TIMEOUT, async || self.server.has_logged("waiting to open a disk")).await;
+        let (_, status) = self.server.run(&["status"]).await;
+        assert!(status.contains("waiting for free space"), "{status}");
     }
 
     /// Takes all inodes. The free bytes do not show that, so that the server learns of it from a failed write.
@@ -151,10 +177,39 @@ async fn a_start_on_a_full_disk_names_the_cause_and_loses_nothing() {
     rig.server.kill();
     take_space(&rig.other().join("rest"), 0);
     rig.server.spawn();
-    assert!(!tokio::time::timeout(TIMEOUT, rig.server.ended()).await.expect("it exits").success());
-    let log = rig.server.log_tail();
-    assert!(log.lines().last().is_some_and(|line| line.contains("No space left on device")), "{log}");
+    rig.assert_waits_for_space().await;
     rig.free_space();
-    rig.server.restart().await;
+    rig.server.wait_until_ready(TIMEOUT).await;
     rig.assert_writable_again().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_keeps_the_ballast_while_the_disk_is_being_filled_and_uses_it_afterwards() {
+    let Some(mut rig) = Rig::start(1).await else { return };
+    rig.server.kill();
+    let ballast = rig.server.disks()[0].join("ballast");
+    let ballast_len = || fs::metadata(&ballast).map_or(0, |file| file.len());
+    let len_before = ballast_len();
+    let filler = rig.keep_filling();
+    rig.server.spawn();
+    rig.assert_waits_for_space().await;
+    assert!(ballast_len() >= len_before / 2, "{} of {len_before} bytes are left", ballast_len());
+
+    drop(filler);
+    rig.server.wait_until_ready(TIMEOUT).await;
+    rig.assert_readable().await;
+    rig.s3.delete("full", "small").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletes_work_on_a_full_disk_whose_reserve_was_set_too_low() {
+    let Some(rig) = Rig::start_with(1, &["--reserve", "2MiB"]).await else { return };
+    let filler = rig.keep_filling();
+    eventually("the disk is exhausted", TIMEOUT, async || rig.server.has_logged("refuses all writes")).await;
+    drop(filler);
+    eventually("a delete succeeds", Duration::from_secs(10), async || {
+        rig.s3.try_delete("full", "small").await.is_ok_and(|status| status.is_success())
+    })
+    .await;
+    assert!(rig.server.has_logged("raising --reserve"));
 }

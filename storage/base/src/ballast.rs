@@ -28,6 +28,10 @@ const MAX_LEN: u64 = 64 << 20;
 /// The most random bytes that one call writes, so that a slow disk delays neither a start nor a measurement for long.
 const MAX_WRITE_LEN: u64 = 8 << 20;
 const WRITE_BUFFER_LEN: usize = 256 << 10;
+/// The fewest bytes that a [`Trial`] releases, so that a program which writes large blocks can take them.
+const MIN_TRIAL_LEN: u64 = 1 << 20;
+/// Fewer bytes than opening any database writes.
+const MIN_OPENING_LEN: u64 = 64 << 10;
 
 /// RocksDB options with which a database opens in little space: it neither flushes its log nor preallocates files.
 pub const FRUGAL_ROCKSDB_OPTIONS: &str = "avoid_flush_during_recovery=true;allow_fallocate=false";
@@ -72,6 +76,52 @@ impl Ballast {
         }
         free.saturating_sub(len - held)
     }
+}
+
+/// A test of whether space that the ballast releases stays free, or is taken by another program.
+#[derive(Debug)]
+pub struct Trial {
+    path: PathBuf,
+    kept: u64,
+    released: u64,
+}
+
+impl Trial {
+    /// Releases a small part of the ballast in `directory`, unless less than `keep_bytes` would remain. Blocks the thread.
+    pub fn begin(directory: &Path, reserve: u64, keep_bytes: u64) -> Option<Self> {
+        let path = directory.join(FILE);
+        let held = held(&path);
+        let released = (len(reserve) / 32).max(MIN_TRIAL_LEN).min(held);
+        let kept = held - released;
+        (kept >= keep_bytes).then(|| {
+            shrink(&path, kept);
+            Self { path, kept, released }
+        })
+    }
+
+    /// Takes the space back, and returns whether at least half of it was still there. Unlike the free bytes, this also
+    /// covers the blocks that ext4 reserves for root. Blocks the thread.
+    pub fn finish(self) -> bool {
+        [self.released, self.released / 2].into_iter().any(|bytes| {
+            let is_full = grow(&self.path, self.kept + bytes, preallocate).is_err_and(|error| lacks_space(&error));
+            if is_full {
+                shrink(&self.path, self.kept);
+            }
+            !is_full
+        })
+    }
+}
+
+/// Whether not even a small file can be created in `directory` for lack of space. Blocks the thread.
+pub fn is_out_of_space_now(directory: &Path) -> bool {
+    let path = directory.join(TRIAL_FILE);
+    let result = grow(&path, MIN_OPENING_LEN, preallocate);
+    remove(&path);
+    result.is_err_and(|error| lacks_space(&error))
+}
+
+fn lacks_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Returns the bytes that [`release_for_deletes`] can still free. Blocks the thread.
@@ -232,6 +282,18 @@ mod tests {
         release_for_deletes(path, RESERVE, LEN);
         assert_eq!((left_for_deletes(path, RESERVE), size()), (0, LEN / 4));
         assert_eq!((ballast.keep(LEN), size()), (LEN / 4, LEN / 4 * 3));
+    }
+
+    #[test]
+    fn a_trial_risks_a_small_part_and_takes_it_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        Ballast::new(path, RESERVE).keep(RESERVE + LEN);
+        assert!(Trial::begin(path, RESERVE, LEN).is_none());
+        let trial = Trial::begin(path, RESERVE, LEN / 4).unwrap();
+        assert_eq!(left_for_opening(path), LEN - MIN_TRIAL_LEN);
+        assert!(trial.finish());
+        assert_eq!(left_for_opening(path), LEN);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use super::disk::LocalDisk;
 use super::inner::View;
+use super::stage::{StageObserver, StartStage};
 use super::{
     control, form, formation, heartbeat, level, reachability, replace, report, rollback, root_leader, space, status,
     supervise,
@@ -21,6 +22,8 @@ use super::{
 
 /// How long startup waits for the metadata groups before it continues without them.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often a starting node checks whether its metadata groups have leaders.
+const STAGE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long shutdown waits for the tasks, which stop at their next await.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,6 +42,7 @@ impl Background {
         disks: &[Arc<LocalDisk>],
         root: Option<RootCredentials>,
         forming: bool,
+        observer: &StageObserver,
     ) {
         let inner = &view.inner;
         if !forming {
@@ -63,8 +67,18 @@ impl Background {
         self.spawn(tasks::SPACE_MONITOR.run(inner.clone(), space::watch));
         self.spawn(tasks::REPLICA_PLACEMENT.run(view.clone(), control::follow));
         let settle = self.spawn(tasks::REGISTRATION.run(view.clone(), move |view| form::settle(view, root.clone())));
-        if tokio::time::timeout(SETTLE_TIMEOUT, settle).await.is_err() {
-            tracing::warn!("the metadata groups have no leader yet; continuing startup without them");
+        let report_stage = async {
+            loop {
+                tokio::time::sleep(STAGE_INTERVAL).await;
+                observer(if inner.is_ready() { StartStage::Opening } else { StartStage::NoMajority });
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = settle => {}
+            _ = tokio::time::timeout(SETTLE_TIMEOUT, report_stage) => {
+                tracing::warn!("the metadata groups have no leader yet; continuing startup without them");
+            }
         }
         status::export_absent_disks(inner);
         self.spawn(tasks::MEMBERSHIP.run(view.clone(), control::lead));

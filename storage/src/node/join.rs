@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 
 use super::level::NodeLevels;
 use super::options::NodeOptions;
+use super::stage::{StageObserver, StartStage};
 use super::{blocking, metadata_dir};
 
 /// Pause between rounds of polling the `--join` addresses.
@@ -36,6 +37,7 @@ pub async fn introduce(
     options: &NodeOptions,
     sockets: &Sockets,
     own_address: &str,
+    observer: &StageObserver,
 ) -> Result<(Founding, Option<View>), StartError> {
     let alone = Founding::Cluster { groups: options.metadata_groups };
     if options.join.is_empty() {
@@ -53,6 +55,8 @@ pub async fn introduce(
         }
     };
     let credentials = Credentials::new(&secret, options.certificates.as_ref())?;
+    let may_form = known.is_none() && options.bootstrap_expect.is_some();
+    observer(if may_form { StartStage::Forming } else { StartStage::Joining });
     match known {
         Some(cluster) => check_cluster(options, &credentials, cluster, own_address).await.map(|()| (alone, None)),
         None => {

@@ -26,6 +26,7 @@ mod restoring;
 mod rollback;
 mod root_leader;
 mod space;
+mod stage;
 mod status;
 mod store;
 mod supervise;
@@ -62,6 +63,7 @@ pub use offline::{OfflineError, rebuild_index};
 pub use options::NodeOptions;
 pub use recover::{Plan, Recovering, Salvage, Salvaging, SoleVoter, Survivor};
 pub use restoring::RESTORING_FILE;
+pub use stage::{StageObserver, StartStage};
 pub use status::{DiskStatus, NodeStatus};
 
 #[deprecated(note = "renamed to `SoleVoter`")]
@@ -89,8 +91,8 @@ pub struct Node {
 
 impl Node {
     /// Opens the directories, which takes seconds, and starts the node. If all are empty, it forms a new cluster, or
-    /// joins one and waits until a member responds. Missing disks are skipped with a warning. Returns when every group
-    /// has a leader, or after 15 seconds.
+    /// joins one and waits until a member responds. Missing disks are skipped with a warning. If all disks are too full
+    /// to open, it waits for space. Returns when every group has a leader, or after 15 seconds.
     ///
     /// # Errors
     /// See [`StartError`]. Directories that are rejected are left untouched.
@@ -98,21 +100,38 @@ impl Node {
         Self::start_with_reserve(options, None)
     }
 
-    /// Like [`Self::start`]. If given, `reserve_bytes` overrides [`NodeOptions::reserve_bytes`] and applies unchanged to
-    /// volumes of every size.
+    /// Like [`Self::start`]. If given, `reserve_bytes` overrides [`NodeOptions::reserve_bytes`] and applies to volumes of
+    /// every size. It is raised to 8 MiB if it is less.
     ///
     /// # Errors
     /// As for [`Self::start`].
-    #[inline(never)]
     pub fn start_with_reserve(
         options: NodeOptions,
         reserve_bytes: Option<u64>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        let reserve = reserve_bytes.map_or_else(|| options.reserve(), Reserve::Fixed);
-        Box::pin(Self::start_unboxed(options, reserve))
+        Self::start_observed(options, reserve_bytes, Arc::new(|_| ()))
     }
 
-    async fn start_unboxed(mut options: NodeOptions, reserve: Reserve) -> Result<Self, StartError> {
+    /// Like [`Self::start_with_reserve`], and tells `observer` what the node is doing meanwhile.
+    ///
+    /// # Errors
+    /// As for [`Self::start`].
+    #[inline(never)]
+    pub fn start_observed(
+        options: NodeOptions,
+        reserve_bytes: Option<u64>,
+        observer: StageObserver,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        let reserve = reserve_bytes.map_or_else(|| options.reserve(), Reserve::configured);
+        Box::pin(Self::start_unboxed(options, reserve, observer))
+    }
+
+    async fn start_unboxed(
+        mut options: NodeOptions,
+        reserve: Reserve,
+        observer: StageObserver,
+    ) -> Result<Self, StartError> {
+        observer(StartStage::Opening);
         options.validate()?;
         let checked = options.clone();
         blocking(move || {
@@ -133,12 +152,17 @@ impl Node {
             let message = "this recovery file is damaged; delete it and run `cairn recover` again".to_owned();
             return Err(StartError::Directory { path, message });
         }
-        let (founding, known) = join::introduce(&options, &sockets, &reached_at).await?;
+        let (founding, known) = join::introduce(&options, &sockets, &reached_at, &observer).await?;
+        observer(StartStage::Opening);
+        let full = space::wait_for_any_disk(&options.directories, reserve, &observer).await;
+        observer(StartStage::Opening);
         let claimed = options.clone();
+        let mut paths = options.directories.clone();
+        paths.retain(|path| full.iter().all(|(full, _)| full != path));
         let claim = move || {
             // A restore may have begun while the node waited for its cluster.
             restoring::refuse_unfinished(&claimed)?;
-            let claim = claim_for_failures(&claimed.directories, founding, claimed.layout().failures)?;
+            let claim = claim_for_failures(&paths, founding, claimed.layout().failures)?;
             metadata_dir::assign(&claim.present, &claimed.metadata_directories).map(|()| claim)
         };
         let Claim { present, absent, forming } = blocking(claim).await??;
@@ -178,6 +202,10 @@ impl Node {
         for path in deferred {
             view.inner.set_absent(path, lost_index::failure());
         }
+        for (path, why) in full {
+            tracing::error!(path = %path.display(), %why, "a disk cannot be used");
+            view.inner.set_absent(path, why);
+        }
         for (path, why) in failed {
             view.inner.set_absent(path, why);
         }
@@ -190,10 +218,15 @@ impl Node {
             background: Background::default(),
             _announcement: announcement,
         };
-        node.run(disks, forming).await
+        node.run(disks, forming, &observer).await
     }
 
-    async fn run(self, disks: Vec<Arc<LocalDisk>>, forming: bool) -> Result<Self, StartError> {
+    async fn run(
+        self,
+        disks: Vec<Arc<LocalDisk>>,
+        forming: bool,
+        observer: &StageObserver,
+    ) -> Result<Self, StartError> {
         let (view, expected) = (self.view.clone(), disks.len());
         let disks = exclude_stale_disks(&view.inner, disks).await;
         level::adopt_from_peers(&view.inner, &disks).await;
@@ -205,7 +238,7 @@ impl Node {
             self.shutdown().await;
             return Err(error);
         }
-        self.background.start(&view, &started, self.root.clone(), forming).await;
+        self.background.start(&view, &started, self.root.clone(), forming, observer).await;
         Ok(self)
     }
 
@@ -391,14 +424,14 @@ async fn open_disks(
     Ok((disks, failed))
 }
 
-/// Whether `supervise` can repair a disk that failed to open: by rebuilding its chunk index from the segments, or its
-/// metadata from other nodes.
+/// Whether `supervise` can repair a disk that failed to open: by rebuilding its chunk index from the segments or its
+/// metadata from other nodes, or by waiting for space.
 fn is_repairable(why: &DiskFailure, options: &NodeOptions) -> bool {
     match why.kind {
         FailureKind::MetadataLost => {
             SavedState::load(&options.directories).is_some_and(|kept| kept.map.nodes.len() > 1)
         }
-        kind => kind == FailureKind::IndexDamaged,
+        kind => matches!(kind, FailureKind::IndexDamaged | FailureKind::Full),
     }
 }
 

@@ -10,22 +10,33 @@ use cairn_storage_net::cluster::directory;
 pub const DEFAULT_BYTES: u64 = 1 << 30;
 /// Enough for RocksDB's logs and one compaction, at their smallest settings.
 const DATABASE_BYTES: u64 = 64 << 20;
+/// The smallest reserve whose ballast can release the space that a delete needs on a full disk.
+const MIN_BYTES: u64 = 8 << 20;
 
 /// The rule that gives each volume its reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reserve {
     Fixed(u64),
-    /// A tenth of the volume, between [`DATABASE_BYTES`] and [`DEFAULT_BYTES`], but never over a quarter of it.
+    /// A tenth of the volume, between [`DATABASE_BYTES`] and [`DEFAULT_BYTES`], but at most a quarter of it, and at
+    /// least [`MIN_BYTES`].
     Scaled,
 }
 
 impl Reserve {
+    /// Returns the rule for the operator's value, which is raised to the minimum with a warning.
+    pub fn configured(bytes: u64) -> Self {
+        if bytes < MIN_BYTES {
+            tracing::warn!(bytes, "raising --reserve to 8MiB, because deletes on a full disk fail with less");
+        }
+        Self::Fixed(bytes.max(MIN_BYTES))
+    }
+
     /// Returns the bytes to keep free on a volume of `capacity` bytes, where zero stands for an unknown size.
     pub fn of(self, capacity: u64) -> u64 {
         match self {
             Self::Fixed(bytes) => bytes,
             Self::Scaled if capacity == 0 => DEFAULT_BYTES,
-            Self::Scaled => (capacity / 10).clamp(DATABASE_BYTES, DEFAULT_BYTES).min(capacity / 4),
+            Self::Scaled => (capacity / 10).clamp(DATABASE_BYTES, DEFAULT_BYTES).min(capacity / 4).max(MIN_BYTES),
         }
     }
 
@@ -42,7 +53,7 @@ mod tests {
     #[test]
     fn only_the_default_reserve_shrinks_with_the_volume() {
         for (capacity_mib, reserve_mib) in
-            [(0, 1024), (128, 32), (256, 64), (1000, 100), (10_240, 1024), (1 << 25, 1024)]
+            [(0, 1024), (24, 8), (128, 32), (256, 64), (1000, 100), (10_240, 1024), (1 << 25, 1024)]
         {
             assert_eq!(Reserve::Scaled.of(capacity_mib << 20), reserve_mib << 20, "{capacity_mib} MiB");
             assert_eq!(Reserve::Fixed(DEFAULT_BYTES).of(capacity_mib << 20), DEFAULT_BYTES);

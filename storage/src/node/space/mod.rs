@@ -2,6 +2,7 @@
 //! local disks.
 
 mod cluster;
+mod opening;
 mod read_only;
 
 use std::collections::HashMap;
@@ -17,6 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 pub use self::cluster::ClusterSpace;
+pub use self::opening::{SpaceGate, wait_for_any_disk};
 pub use self::read_only::serve_reads;
 use super::disk::LocalDisk;
 use super::inner::Inner;

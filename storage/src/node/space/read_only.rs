@@ -6,8 +6,8 @@
 //!
 //! The request whose write failed gets `ServiceUnavailable`, and may take effect later. Reopening flushes the
 //! write-ahead log, so it waits until the free space suffices for that and is at least a quarter of the ballast. It may
-//! cut off a download. If the space is taken again meanwhile, the rest of the ballast is used. A disk whose ballast is
-//! used up stays closed until space returns, also at a start.
+//! cut off a download. If the space is taken again meanwhile, `opening` decides whether to use the rest of the ballast.
+//! A disk whose ballast is used up stays closed until space returns, also at a start.
 //!
 //! A group whose writes fail on a majority that spans several nodes is unavailable until space returns. The blocks that
 //! ext4 reserves for root are not counted: once root has used them, released ballast only refills them, and deletes

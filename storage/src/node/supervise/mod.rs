@@ -17,7 +17,7 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_base::backoff::Backoff;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
-use cairn_storage_base::{ballast, descriptors, runtime, timer};
+use cairn_storage_base::{descriptors, runtime, timer};
 use cairn_storage_net::cluster::directory;
 use cairn_storage_raft as raft;
 use cairn_storage_raft::{Origin, StartError};
@@ -190,13 +190,17 @@ async fn close(inner: &Inner, disk: Arc<LocalDisk>, why: DiskFailure) {
 async fn wait_for_return(view: &Arc<View>, path: &Path, repair: &mut Repair) -> Arc<LocalDisk> {
     let inner = &view.inner;
     let mut pause = BACKOFF.first;
+    let mut space_gate = space::SpaceGate::new(path, inner.memory.reserve);
     loop {
         tokio::time::sleep(pause).await;
         let reopened = match repair.take_unrepairable() {
             Some(disk) if has_quorum_without(view, disk).await => {
                 Err(Absent::MetadataLost(disk, FailureKind::MetadataLost.because(DAMAGED_AGAIN)))
             }
-            _ => reopen(inner, path, repair.pending()).await,
+            _ => match space_gate.check_for_reopening().await {
+                Ok(()) => reopen(inner, path, repair.pending()).await,
+                Err(full) => Err(Absent::NotThere(full)),
+            },
         };
         if !matches!(reopened, Err(Absent::NotThere(_))) {
             repair.clear_pending();
@@ -265,8 +269,6 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
             .map_err(|error| Absent::NotThere(DiskFailure::of_system(format!("it cannot be reopened: {error}"))))?;
         let taken: Vec<_> = shared.local_disks().iter().map(|disk| disk.id()).collect();
         let metadata = MetadataDir::locate(&path).map_err(|error| Absent::NotThere(failure_of(error)))?;
-        check_free_space(&path, shared.memory.reserve.at(&path))?;
-        check_free_space(&metadata.path(), metadata.reserve(shared.memory.reserve))?;
         let directory = directory::reclaim(&path, shared.cluster, shared.node, &taken).map_err(Absent::NotThere)?;
         let disk = directory.identity.disk;
         pending.run(&shared, disk, &path, &metadata);
@@ -300,17 +302,6 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
         });
     }
     Ok(disk)
-}
-
-/// Refuses to reopen a disk that has so little free space that it would fail again at its first write.
-fn check_free_space(path: &Path, reserve: u64) -> Result<(), Absent> {
-    match ballast::free(path) {
-        Ok(free) if free + ballast::left_for_opening(path) < ballast::space_to_reopen(reserve) => {
-            Err(Absent::NotThere(FailureKind::Full.because(format!("it is full: {free} bytes are free"))))
-        }
-        // The next step checks whether the directory exists.
-        Ok(_) | Err(_) => Ok(()),
-    }
 }
 
 /// Starts the disk's replicas. A replica that has lost its state is skipped: its group continues without it, and the
