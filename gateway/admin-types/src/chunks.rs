@@ -105,6 +105,9 @@ bodies! {
         pub checked: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]
         pub unreachable_copies: Option<u64>,
+        /// The chunks that an unfinished restore has yet to store, if there are any. They are no findings.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub awaited_chunks: Option<u64>,
         /// Garbage is no finding: it is collected within the grace time.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub garbage_chunks: Option<u64>,

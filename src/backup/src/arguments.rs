@@ -62,7 +62,8 @@ pub(crate) enum Action {
     /// Delete backups, and the data that no remaining backup needs.
     ///
     /// Also deletes the data of interrupted backups, and without options only that. A damaged backup does not count as
-    /// complete; if all backups of a cluster are damaged, the --keep options keep them all.
+    /// complete; if all backups of a cluster are damaged, the --keep options keep them all. A backup is also kept
+    /// between `cairn restore --metadata-only` and the end of `cairn restore --chunks`.
     ///
     /// A prune does not run together with a backup, a verification or a restore: the later command fails. The lock of a
     /// killed command is removed by the next command on the same machine, or expires after ten minutes.
@@ -161,6 +162,11 @@ pub(crate) struct Prune {
     /// Delete this backup. May be repeated.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["keep_last", "keep_within"])]
     pub backup: Vec<String>,
+    /// Stop keeping the backup that this restored cluster awaits, because the cluster is gone. May be repeated.
+    ///
+    /// `cairn backup list` shows the id. For a cluster that still runs, use `cairn restore --chunks --abandon`.
+    #[arg(long, value_name = "CLUSTER")]
+    pub abandon_restore: Vec<String>,
     /// Show what would be deleted, without deleting it.
     #[arg(long)]
     pub dry_run: bool,

@@ -75,6 +75,8 @@ pub struct Restore {
     pub(crate) endpoint: Endpoint,
 
     /// Leave out the chunks, so that more nodes can join before --chunks restores them.
+    ///
+    /// Until then, `cairn backup prune` keeps the backup, provided that this command can write to SOURCE.
     #[arg(long, conflicts_with_all = ["damaged", "bucket", "chunks"], help_heading = NEW_CLUSTER)]
     pub(crate) metadata_only: bool,
 
@@ -146,10 +148,11 @@ pub struct Restore {
     #[arg(long, value_name = "USER", conflicts_with_all = ["directories", "damaged"], help_heading = RUNNING_CLUSTER)]
     pub(crate) owner: Option<String>,
 
-    /// With --bucket or --chunks: give up the unfinished restore, without reading SOURCE.
+    /// With --bucket or --chunks: give up the unfinished restore, even if SOURCE is gone.
     ///
     /// A bucket opens without its Object Lock configuration, lifecycle rules, inventories and quota, and its versioning
-    /// may be suspended. The locks of its versions stay in force. A cluster reports its missing chunks as lost.
+    /// may be suspended. The locks of its versions stay in force. A cluster reports its missing chunks as lost,
+    /// and its backup can be pruned again.
     #[arg(long, conflicts_with_all = ["directories", "damaged"], help_heading = RUNNING_CLUSTER)]
     pub(crate) abandon: bool,
 

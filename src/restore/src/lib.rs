@@ -66,9 +66,7 @@ async fn into_running_cluster_unboxed(arguments: &Restore) -> Result<()> {
             with_repository(arguments, async |repository| Box::pin(bucket::restore(repository, arguments, name)).await)
                 .await
         }
-        None if arguments.abandon => {
-            Box::pin(cluster::online::abandon(&arguments.endpoint, arguments.objects.yes)).await
-        }
+        None if arguments.abandon => Box::pin(cluster::online::abandon(arguments)).await,
         None if arguments.chunks => {
             with_repository(arguments, async |repository| {
                 Box::pin(cluster::online::restore(repository, arguments)).await

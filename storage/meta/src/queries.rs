@@ -301,6 +301,7 @@ fn evaluate_bucket_query(view: &View<'_>, query: &Query) -> Result<Answer, MetaE
         Query::History(query) => crate::history::evaluate(view, query),
         Query::Replication(query) => crate::replication::evaluate(view, query),
         Query::Needed { hashes } => crate::needed::needed(view, hashes),
+        Query::AwaitedChunks { hashes } if hashes.len() <= MAX_HASHES => awaited_chunks(view, hashes),
         Query::DueGarbage { now_ms, grace_ms, limit } => crate::due::due(view, *now_ms, *grace_ms, bounded(*limit)),
         Query::Garbage(GarbageQuery::Due { before_ms, limit }) => {
             crate::due::due_before(view, *before_ms, bounded(*limit))
@@ -403,6 +404,17 @@ fn referenced(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Option<Vec<bool>>,
     }
     let is_referenced = |hash| view.scan(&view.keys.references_to(hash), 0, |_, _| Ok(()));
     hashes.iter().map(is_referenced).collect::<Result<_, _>>().map(Some)
+}
+
+fn awaited_chunks(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Answer, MetaError> {
+    if view.get(&view.keys.tracks_awaited_chunks())?.is_none() {
+        return Ok(Answer::AwaitedChunks(None));
+    }
+    let mut awaited = Vec::new();
+    for hash in hashes {
+        awaited.extend(view.get(&view.keys.awaited_chunk(hash))?.map(|_| *hash));
+    }
+    Ok(Answer::AwaitedChunks(Some(awaited)))
 }
 
 fn references(view: &View<'_>, after: Option<&[u8; 32]>, limit: usize) -> Result<Answer, MetaError> {

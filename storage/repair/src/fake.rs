@@ -12,6 +12,7 @@ use cairn_storage_api::client::blocks::BLOCK_LEN;
 use cairn_storage_api::client::{
     Client, CommandResult, DiskError, DiskService, Disks, MetaService, RangeService, RepairService, ServiceError,
 };
+use cairn_storage_api::meta::backup::UnfinishedRestore;
 use cairn_storage_api::meta::garbage::{GarbageCommand, GarbageQuery, GarbageState};
 use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::meta::{Answer, Command, Envelope, Outcome, Query};
@@ -66,6 +67,9 @@ pub struct Cluster {
     pub referenced: Arc<Mutex<HashSet<[u8; 32]>>>,
     /// The referenced chunks that no object needs, until garbage collection removes their references.
     pub deleted: Mutex<HashSet<[u8; 32]>>,
+    pub restore: Mutex<Option<UnfinishedRestore>>,
+    /// The chunks that the restore awaits, if the groups list them.
+    pub awaited: Mutex<Option<Vec<[u8; 32]>>>,
     pub pressure: Mutex<Pressure>,
     pub garbage: Mutex<GarbageState>,
     /// The number of hashes in each query for references.
@@ -232,7 +236,8 @@ impl MetaService for Cluster {
             }
             Query::DueGarbage { limit, .. } => Answer::DueGarbage { hashes: deleted.iter().copied().collect(), limit },
             Query::Garbage(GarbageQuery::State { .. }) => Answer::Garbage(Box::new(self.garbage.lock().clone())),
-            Query::UnfinishedRestore => Answer::UnfinishedRestore(None),
+            Query::UnfinishedRestore => Answer::UnfinishedRestore(self.restore.lock().clone()),
+            Query::AwaitedChunks { .. } => Answer::AwaitedChunks(self.awaited.lock().clone()),
             Query::PendingWrites => Answer::PendingWrites(0),
             Query::Pressure => Answer::Pressure(*self.pressure.lock()),
             Query::References { after, limit } => {

@@ -2,7 +2,7 @@
 
 use cairn_storage_api::meta::record::Setting;
 
-use super::{Cf, Key, Keys, Table};
+use super::{Cf, Key, KeyRange, Keys, Table};
 
 /// The tables that describe one cluster's disks, logs, clocks and clients rather than its contents. The garbage queue
 /// is among them, because a backup omits the manifests in it.
@@ -58,6 +58,19 @@ impl Keys {
 
     pub fn unfinished_restore(&self) -> Key {
         self.general(Table::Backup, &[&[2]])
+    }
+
+    /// Present while the group lists the chunks that a restore awaits.
+    pub fn tracks_awaited_chunks(&self) -> Key {
+        self.general(Table::Backup, &[&[3]])
+    }
+
+    pub fn awaited_chunk(&self, hash: &[u8; 32]) -> Key {
+        self.general(Table::Backup, &[&[4], hash])
+    }
+
+    pub fn awaited_chunks(&self) -> KeyRange {
+        self.table(Table::Backup, &[&[4]])
     }
 
     pub fn last_backup(&self) -> Key {

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_storage_api::client::{Client, RepairService, ServiceError};
+use cairn_storage_api::client::{Client, RepairService, ServiceError, restore};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::status::Overview;
 use cairn_storage_base::timer;
@@ -71,7 +71,7 @@ async fn retire(view: &View, disk: DiskId) -> Result<(), SettleError> {
 }
 
 /// Whether every chunk that the metadata references has a copy, or enough shards of one scheme, on disks that are up.
-/// Pieces that are known to be damaged do not count.
+/// Pieces that are known to be damaged do not count. The chunks that a restore awaits are exempt.
 async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, SettleError> {
     let up = map.disks.iter().filter(|disk| disk.state != DiskState::Removed && client.is_up(disk.id));
     let disks: Vec<_> = up.filter_map(|disk| client.repair_disk(disk.id)).collect();
@@ -89,7 +89,8 @@ async fn has_every_chunk(client: &Client, map: &ClusterMap) -> Result<bool, Sett
             let Some(last) = hashes.last() else { break };
             (after, failures) = (Some(*last), 0);
             let chunks = hashes.into_iter().map(|hash| ChunkId { group, hash }).collect();
-            let mut missing = absent(&disks, unreadable_in_rows(client, map, chunks).await).await;
+            let unreadable = restore::without_awaited(client, unreadable_in_rows(client, map, chunks).await).await?;
+            let mut missing = absent(&disks, unreadable).await;
             for (form, _) in map.layout.tables() {
                 let Form::Shards(scheme) = form else { continue };
                 let mut lost: HashMap<ChunkId, usize> = HashMap::new();

@@ -6,10 +6,13 @@
 //! 2. No request fails, except for a moment after a fault, and no acknowledged object is lost. Faults stay within the
 //!    failures that the cluster promises to survive; commands are tried at any time.
 //! 3. Following the status's [`advice`] leads back to `healthy`. After a fault of a [`host`], no node is restarted.
+//!
+//! One drill runs during an unfinished [`restore`].
 
 mod advice;
 mod host;
 mod oracle;
+mod restore;
 mod site;
 
 use std::collections::BTreeMap;
@@ -22,7 +25,8 @@ use serde_json::Value;
 
 use self::host::HostFault;
 use self::oracle::Pieces;
-use self::site::{CHUNK, Site, State};
+use self::restore::Restore;
+use self::site::{CHUNK, Site, State, only_awaits_restore};
 use crate::harness::{S3, body, segments};
 use crate::hung::Frozen;
 
@@ -46,11 +50,13 @@ struct Layout {
     failures: usize,
     /// If set, the only fault of the drill.
     host_fault: Option<HostFault>,
+    /// Whether the cluster awaits the chunks of a backup until the drill's end.
+    is_restoring: bool,
 }
 
-const COPIES: Layout = Layout { nodes: 4, redundancy: "copies", failures: 1, host_fault: None };
-const CODED: Layout = Layout { nodes: 6, redundancy: "4+2", failures: 1, host_fault: None };
-const TWO_FAILURES: Layout = Layout { nodes: 6, redundancy: "4+2", failures: 2, host_fault: None };
+const COPIES: Layout = Layout { nodes: 4, redundancy: "copies", failures: 1, host_fault: None, is_restoring: false };
+const CODED: Layout = Layout { nodes: 6, redundancy: "4+2", ..COPIES };
+const TWO_FAILURES: Layout = Layout { failures: 2, ..CODED };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
@@ -68,6 +74,8 @@ enum Step {
     Remove,
     Convert,
     FollowAdvice,
+    RestoreSome,
+    InspectRestore,
 }
 
 const FAULTS: [Step; 7] =
@@ -87,21 +95,24 @@ struct Drill {
     last_fault: Option<Instant>,
     /// The faults of hosts that have not ended, each with its node.
     host_faults: Vec<(HostFault, usize)>,
+    restore: Option<Restore>,
 }
 
 impl Drill {
     async fn start(layout: Layout, seed: u64) -> Option<Self> {
         println!("seed {seed}, {layout:?}");
         let failures = layout.failures.to_string();
-        let arguments = ["--redundancy", layout.redundancy, "--failures", &failures, "--metadata-groups", "1"];
-        let timers = ["--gc-grace", "20s", "--out-after", "15s"];
+        let redundancy = ["--redundancy", layout.redundancy, "--failures", &failures];
+        let restore = if layout.is_restoring { Some(Restore::back_up().await) } else { None };
         let prepare_node = layout.host_fault.map(HostFault::preparation).unwrap_or(|_| {});
-        let Some(site) = Site::start(layout.nodes, &[&arguments[..], &timers].concat(), prepare_node).await else {
+        let Some(site) = Site::start(layout.nodes, &redundancy, prepare_node, restore.as_ref()).await else {
             eprintln!("skipped: a file system image cannot be mounted here");
             return None;
         };
         let (s3, random) = (site.cluster.s3(), StdRng::seed_from_u64(seed));
-        s3.create_bucket(BUCKET).await;
+        if restore.is_none() {
+            s3.create_bucket(BUCKET).await;
+        }
         Some(Self {
             site,
             s3,
@@ -112,6 +123,7 @@ impl Drill {
             faults: 0,
             last_fault: None,
             host_faults: Vec::new(),
+            restore,
         })
     }
 
@@ -123,6 +135,7 @@ impl Drill {
             },
             3..6 => &COMMANDS,
             6..8 => &[Step::FollowAdvice],
+            _ if self.restore.is_some() => &[Step::RestoreSome, Step::InspectRestore],
             _ => &[Step::Load],
         };
         *steps.choose(&mut self.random).expect("a step")
@@ -133,6 +146,8 @@ impl Drill {
         println!("{step:?} {target}");
         match step {
             Step::Load => {}
+            Step::RestoreSome => self.restore_some().await,
+            Step::InspectRestore => self.inspect_restore().await,
             Step::FollowAdvice => self.recover().await,
             Step::Host(_) => self.inject(step, target).await,
             _ if FAULTS.contains(&step) => self.inject(step, target).await,
@@ -201,12 +216,7 @@ impl Drill {
         for len in SIZES {
             let key = self.next_key;
             self.next_key += 1;
-            self.must("PUT", key, async || {
-                let response = self.s3.send("PUT", &format!("/{BUCKET}/{key}"), "", body(key, len)).await;
-                let response = response.map_err(|error| error.to_string())?;
-                if response.status().is_success() { Ok(()) } else { Err(response.text().await.unwrap_or_default()) }
-            })
-            .await;
+            self.must("PUT", key, async || self.put(&format!("/{BUCKET}/{key}"), body(key, len)).await).await;
             self.objects.insert(key, len);
         }
         let keys: Vec<u64> = self.objects.keys().copied().collect();
@@ -221,6 +231,11 @@ impl Drill {
             })
             .await;
         }
+    }
+
+    async fn put(&self, path: &str, bytes: Vec<u8>) -> Result<(), String> {
+        let response = self.s3.send("PUT", path, "", bytes).await.map_err(|error| error.to_string())?;
+        if response.status().is_success() { Ok(()) } else { Err(response.text().await.unwrap_or_default()) }
     }
 
     async fn read(&self, key: u64) {
@@ -256,6 +271,9 @@ impl Drill {
         };
         scan(&mut pieces);
         let status = self.site.cluster.status().await.expect("a status");
+        if let Some(restore) = &self.restore {
+            restore.check(&status);
+        }
         let claimed = status["tolerance"]["disks"].as_u64().expect("a tolerance") as usize;
         let weakest = |pieces: &Pieces| self.chunks().map(|(key, chunk)| (pieces.tolerance(&chunk), key)).min();
         if weakest(&pieces).is_some_and(|(tolerance, _)| tolerance < Some(claimed)) {
@@ -292,7 +310,8 @@ impl Drill {
         loop {
             let status = self.check().await;
             let has_acted = advice::follow(&mut self.site, &status).await;
-            if !has_acted && status["health"] == "healthy" && status["tolerance"]["shortfall"].is_null() {
+            let is_healthy = status["health"] == "healthy" || self.restore.is_some() && only_awaits_restore(&status);
+            if !has_acted && is_healthy && status["tolerance"]["shortfall"].is_null() {
                 break;
             }
             if Instant::now() > deadline {
@@ -305,6 +324,7 @@ impl Drill {
 
     async fn finish(mut self) {
         self.recover().await;
+        self.finish_restore().await;
         for key in self.objects.keys() {
             self.read(*key).await;
         }
@@ -315,7 +335,8 @@ impl Drill {
 async fn seeded(layout: Layout, seed: u64) {
     let setting = |name: &str| std::env::var(name).ok().map(|value| value.parse::<u64>().expect("a number"));
     let Some(mut drill) = Drill::start(layout, setting("CAIRN_FAULT_SEED").unwrap_or(seed)).await else { return };
-    for number in 0..setting("CAIRN_DRILL_STEPS").unwrap_or(cairn_storage_testing::scaled(4, 25)) {
+    let steps = cairn_storage_testing::scaled(4, if layout.is_restoring { 100 } else { 25 });
+    for number in 0..setting("CAIRN_DRILL_STEPS").unwrap_or(steps) {
         print!("{number}: ");
         let step = drill.draw();
         drill.take(step).await;
@@ -336,6 +357,11 @@ async fn in_full_the_status_is_true_in_a_drill_with_erasure_coding() {
 #[tokio::test(flavor = "multi_thread")]
 async fn in_full_the_status_is_true_in_a_drill_with_two_failures() {
     seeded(TWO_FAILURES, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_the_status_is_true_in_a_drill_during_an_unfinished_restore() {
+    seeded(Layout { is_restoring: true, ..CODED }, 9).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

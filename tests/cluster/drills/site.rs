@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use serde_json::Value;
 
 use super::super::{Cluster, Node, log};
+use super::restore::Restore;
 use crate::full::take_space;
 use crate::harness::{LoopDisk, cairn, eventually, extents, segments};
 
@@ -18,6 +19,16 @@ use crate::harness::{LoopDisk, cairn, eventually, extents, segments};
 pub const CHUNK: usize = 256 << 10;
 const DISK_MIB: u64 = 192;
 const START_TIMEOUT: Duration = Duration::from_secs(120);
+const GC_GRACE: &str = "20s";
+const OUT_AFTER: &str = "15s";
+const SETTINGS: [&str; 6] = ["--metadata-groups", "1", "--gc-grace", GC_GRACE, "--out-after", OUT_AFTER];
+
+/// Whether the cluster would be healthy without its unfinished restore.
+pub fn only_awaits_restore(status: &Value) -> bool {
+    let harmless = ["restore-unfinished", "low-redundancy", "disk-nearly-full"];
+    let kinds = || status["problems"].as_array().into_iter().flatten().filter_map(|problem| problem["kind"].as_str());
+    kinds().any(|kind| kind == "restore-unfinished") && kinds().all(|kind| harmless.contains(&kind))
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
@@ -82,12 +93,24 @@ pub struct Site {
 }
 
 impl Site {
-    /// Starts the nodes and a gateway. Returns `None` if file systems cannot be mounted.
-    pub async fn start(nodes: usize, arguments: &[&str], prepare_node: fn(&mut Node)) -> Option<Self> {
+    /// Starts the nodes and a gateway, from the metadata of `restore` if there is one. Returns `None` if file systems
+    /// cannot be mounted.
+    pub async fn start(
+        nodes: usize,
+        redundancy: &[&str],
+        prepare_node: fn(&mut Node),
+        restore: Option<&Restore>,
+    ) -> Option<Self> {
         let images = tempfile::tempdir().expect("a temporary directory");
-        let mut site = Self { cluster: Cluster::empty(arguments), members: Vec::new(), images };
+        let cluster = Cluster::empty(&[redundancy, &SETTINGS].concat());
+        let mut site = Self { cluster, members: Vec::new(), images };
         site.cluster.prepare_node = prepare_node;
-        for _ in 0..nodes {
+        let first = site.mount()?;
+        if let Some(restore) = restore {
+            restore.begin(&first.path.join("disk"), redundancy).await;
+        }
+        site.add_on(first).await?;
+        for _ in 1..nodes {
             site.add().await?;
         }
         let cluster = &mut site.cluster;
@@ -99,12 +122,27 @@ impl Site {
             .spawn();
         cluster.gateway = Some(gateway.expect("the gateway starts"));
         cluster.wait_until_ready(START_TIMEOUT).await;
-        cluster.wait_until_healthy(START_TIMEOUT).await;
+        if restore.is_none() {
+            cluster.wait_until_healthy(START_TIMEOUT).await;
+            return Some(site);
+        }
+        cluster.wait_until(START_TIMEOUT, only_awaits_restore).await;
+        // A restored cluster has the default timers.
+        for (setting, value) in [("gc-grace", GC_GRACE), ("out-after", OUT_AFTER)] {
+            cluster.command(&["config", "set", setting, value]).await.expect("the timer is set");
+        }
         Some(site)
     }
 
     pub async fn add(&mut self) -> Option<()> {
-        let volume = LoopDisk::mount(&self.images, &format!("node{}", self.members.len()), DISK_MIB)?;
+        self.add_on(self.mount()?).await
+    }
+
+    fn mount(&self) -> Option<LoopDisk> {
+        LoopDisk::mount(&self.images, &format!("node{}", self.members.len()), DISK_MIB)
+    }
+
+    async fn add_on(&mut self, volume: LoopDisk) -> Option<()> {
         self.cluster.add_node_in(volume.path.clone(), &[]).await;
         let identity = || serde_json::from_slice::<Value>(&fs::read(volume.path.join("disk/cairn.json")).ok()?).ok();
         eventually("the node has joined", START_TIMEOUT, async || identity().is_some()).await;

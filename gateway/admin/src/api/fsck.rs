@@ -8,6 +8,7 @@ use cairn_gateway_admin_types::chunks::{Check, Finding, FindingKind, PieceState}
 use cairn_gateway_protocol::error::{Code, S3Error, invalid_argument, unexpected_rejection};
 use cairn_gateway_protocol::params::Params;
 use cairn_storage_api::client::Client;
+use cairn_storage_api::client::restore::{AwaitedChunks, awaited_chunks};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_api::status::{Listed, MetadataCheck};
 use cairn_storage_base::disk_share::Priority;
@@ -57,13 +58,18 @@ pub async fn group(client: &Client, group: &str, query: &Params) -> Result<Check
     hashes.retain(|hash| until.is_none_or(|until| *hash <= until));
     let ids: Vec<ChunkId> = hashes.iter().map(|hash| ChunkId { group, hash: *hash }).collect();
     let looked = Priority::Low.scope(copies::locate(client, &client.map(), &ids, options.verify)).await;
+    let absent = looked.iter().filter(|copies| !copies.is_recoverable()).map(|copies| copies.chunk.hash);
+    let awaited = awaited_chunks(client, group, absent.collect()).await?;
+    if awaited == AwaitedChunks::Unknown {
+        super::restore::cluster::ensure_finished(client).await?;
+    }
+    let (awaited, looked): (Vec<_>, Vec<_>) = looked.into_iter().partition(|it| awaited.contains(&it.chunk.hash));
+    let needed = client.needed(group, awaited.iter().map(|copies| copies.chunk.hash).collect()).await?;
+    let awaited = needed.into_iter().filter(|is_needed| *is_needed).count() as u64;
     let unreachable =
         looked.iter().flat_map(|copies| &copies.assigned).filter(|piece| piece.state == PieceState::Unreachable);
     let unreachable = unreachable.count();
     let mut bad: Vec<Copies> = looked.into_iter().filter(|copies| problem(copies).is_some()).collect();
-    if bad.iter().any(|copies| !copies.is_recoverable()) {
-        super::restore::cluster::ensure_finished(client).await?;
-    }
     if !bad.is_empty() {
         bad = recheck(client, group, bad).await?;
     }
@@ -78,6 +84,7 @@ pub async fn group(client: &Client, group: &str, query: &Params) -> Result<Check
         next: next.map(hex::encode),
         position: Some(next.map_or(1.0, share)),
         unreachable_copies: Some(unreachable as u64),
+        awaited_chunks: (awaited > 0).then_some(awaited),
         findings: bad.iter().filter_map(finding).collect(),
         ..Check::default()
     })

@@ -24,7 +24,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_storage_api::client::{Client, DiskError, backup};
+use cairn_storage_api::client::restore::{AwaitedChunks, awaited_chunks};
+use cairn_storage_api::client::{Client, DiskError};
 use cairn_storage_base::request_context::Timer;
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, Form};
 use cairn_storage_erasure::locate::{Located, Search, locate};
@@ -48,6 +49,8 @@ use crate::response_budget::ResponseBudget;
 use crate::settings::{DataSettings, PlacementFn};
 use crate::slow_disks::SlowDisks;
 
+/// How long a failed read waits to learn whether a restore awaits its chunk.
+const RESTORE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent hedged reads, which are duplicate requests to another disk when the first is slow. If
 /// all disks are slow, more duplicates would only slow them further. A long read counts once per MiB.
 const MAX_HEDGED: usize = 16;
@@ -211,8 +214,21 @@ impl Reader {
             }
         }
         let error = findings.error();
-        if matches!(error, ReadError::Lost) && matches!(backup::unfinished_restore(&self.client).await, Ok(Some(_))) {
-            return Err(ReadError::NotRestored);
+        let awaited = timeout(RESTORE_QUERY_TIMEOUT, awaited_chunks(&self.client, unit.id.group, vec![unit.id.hash]));
+        if !matches!(error, ReadError::Busy)
+            && let Ok(Ok(awaited)) = awaited.await
+        {
+            let is_lost = matches!(error, ReadError::Lost);
+            if awaited.contains(&unit.id.hash) || is_lost && awaited == AwaitedChunks::Unknown {
+                return Err(ReadError::NotRestored);
+            }
+            if is_lost && awaited != AwaitedChunks::NoRestore {
+                // The chunk may have arrived since the search.
+                findings.restart();
+                if let Some(pieces) = self.read_any_form(&map, unit, last_form, Reach::Likely, findings).await {
+                    return Ok(pieces);
+                }
+            }
         }
         tracing::error!(chunk = %unit.id, %error, "failed to read a chunk from any disk");
         Err(error)

@@ -21,6 +21,8 @@ pub struct FsckResults {
     chunks: u64,
     copies: u64,
     unreachable_copies: u64,
+    /// The chunks that an unfinished restore has yet to store.
+    awaited_chunks: u64,
     garbage_chunks: u64,
     garbage_bytes: u64,
     misplaced: u64,
@@ -49,6 +51,7 @@ impl FsckResults {
     pub fn add(&mut self, page: Check, is_group: bool) {
         *if is_group { &mut self.chunks } else { &mut self.copies } += page.checked.unwrap_or(0);
         self.unreachable_copies += page.unreachable_copies.unwrap_or(0);
+        self.awaited_chunks += page.awaited_chunks.unwrap_or(0);
         self.garbage_chunks += page.garbage_chunks.unwrap_or(0);
         self.garbage_bytes += page.garbage_bytes.unwrap_or(0);
         self.misplaced += page.misplaced.unwrap_or(0);
@@ -84,7 +87,7 @@ impl FsckResults {
     }
 
     pub fn is_clean(&self) -> bool {
-        self.findings.is_empty() && self.unreachable_copies == 0
+        self.findings.is_empty() && self.unreachable_copies == 0 && self.awaited_chunks == 0
     }
 
     /// Passes one line of JSON to `write`, in parts. A tree of all findings would need several times their memory.
@@ -133,6 +136,10 @@ impl FsckResults {
         out += &format!("{} are moving to other disks.\n", self.misplaced);
         if self.unreachable_copies > 0 {
             out += &format!("{} copies could not be checked: their disks are down.\n", self.unreachable_copies);
+        }
+        if self.awaited_chunks > 0 {
+            out += &format!("{} chunks are awaited from a backup: ", self.awaited_chunks);
+            out += "run `cairn restore REPOSITORY --chunks`, unless it is running.\n";
         }
         for (problem, count) in &self.problems {
             out += &format!("{count} {problem}\n");

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::describe;
 use crate::arguments::Destination;
 use crate::repository::{Fault, Index, Repository};
-use cairn_cli_common::outln;
+use cairn_cli_common::{errln, outln};
 
 pub(super) async fn run(destination: &Destination) -> Result<()> {
     let repository = Repository::open(&destination.location, &destination.options).await?;
@@ -22,8 +22,19 @@ pub(super) async fn run(destination: &Destination) -> Result<()> {
             },
         }
     }
+    // Credentials that only read backups may have no access to the locks.
+    let holds = repository.holds().await.inspect_err(|error| errln!("warning: {error:#}")).ok();
+    let awaited_by = |index: &Index| -> Option<Vec<&str>> {
+        let of_backup = holds.as_ref()?.iter().filter(|hold| hold.backup == index.name);
+        Some(of_backup.map(|hold| hold.cluster.as_str()).collect())
+    };
     if destination.json {
-        outln!("{}", json!({ "backups": backups.iter().map(describe).collect::<Vec<_>>(), "damaged": damaged }));
+        let entry = |index: &Index| {
+            let mut entry = describe(index);
+            entry["awaited_by"] = json!(awaited_by(index));
+            entry
+        };
+        outln!("{}", json!({ "backups": backups.iter().map(entry).collect::<Vec<_>>(), "damaged": damaged }));
     } else if backups.is_empty() {
         outln!("{repository} holds no complete backup.");
     } else {
@@ -33,14 +44,16 @@ pub(super) async fn run(destination: &Destination) -> Result<()> {
         row(["NAME", "MOMENT", "DATA", "METADATA", "CLUSTER", "NOTES"]);
         for index in &backups {
             let [data, metadata] = [index.chunk_bytes, index.metadata_bytes()].map(|bytes| ByteSize(bytes).to_string());
-            row([&index.name, &index.time(), &data, &metadata, &index.cluster, &notes(index)]);
+            let notes = notes(index, &awaited_by(index).unwrap_or_default());
+            row([&index.name, &index.time(), &data, &metadata, &index.cluster, &notes]);
         }
     }
     ensure!(damaged.is_empty(), "these backups have a damaged index and cannot be restored: {}", damaged.join(", "));
     Ok(())
 }
 
-fn notes(index: &Index) -> String {
+fn notes(index: &Index, awaited_by: &[&str]) -> String {
+    let holds = awaited_by.iter().map(|cluster| format!("awaited by cluster {cluster}"));
     let keys = index.keys.iter().flat_map(|keys| &keys.master).map(|id| format!("needs master key {id}"));
-    index.is_partial().then(|| "partial".to_owned()).into_iter().chain(keys).collect::<Vec<_>>().join(", ")
+    index.is_partial().then(|| "partial".to_owned()).into_iter().chain(keys).chain(holds).collect::<Vec<_>>().join(", ")
 }

@@ -3,11 +3,11 @@
 //! Backups are counted for each cluster, so those of a restored cluster never push out the original's last ones. Before
 //! a `--keep` option deletes a backup, those that it counts are checked as `verify` does. Of the newest complete one,
 //! every chunk that an expired backup lacks is also read. Nothing is deleted if the chunk list of a kept backup cannot
-//! be read.
+//! be read. A backup that an unfinished restore awaits is kept in addition to those that the options keep.
 
 use std::collections::BTreeSet;
 
-use anyhow::Result;
+use anyhow::{Result, bail, ensure};
 use bytesize::ByteSize;
 use cairn_cli_common::confirm::{confirm_async, count, must_ask};
 use cairn_cli_common::{errln, outln};
@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::locked;
 use crate::arguments::Prune;
-use crate::repository::{Depth, Index, Lock, Purpose, Report, Repository, Swept, explain_unreadable};
+use crate::repository::{Depth, Hold, Index, Lock, Purpose, Report, Repository, Swept, explain_unreadable};
 use crate::retention::{Condition, Retention, Tally};
 
 pub(super) async fn run(arguments: &Prune) -> Result<()> {
@@ -25,7 +25,12 @@ pub(super) async fn run(arguments: &Prune) -> Result<()> {
     let prune = async |lock: &Lock| {
         let (kept, removed) = plan(&repository, arguments).await?;
         if !dry_run && must_ask(arguments.yes) {
-            ask(&repository, &kept, &removed).await?;
+            ask(&repository, &kept, &removed, &arguments.abandon_restore).await?;
+        }
+        if !dry_run {
+            for cluster in &arguments.abandon_restore {
+                repository.release_holds(cluster).await?;
+            }
         }
         let swept = repository.sweep(&kept, &removed, (!dry_run).then_some(lock)).await?;
         Ok((kept, removed, swept))
@@ -53,10 +58,13 @@ pub(super) async fn run(arguments: &Prune) -> Result<()> {
     Ok(())
 }
 
-async fn ask(repository: &Repository, kept: &[Index], removed: &[String]) -> Result<()> {
+async fn ask(repository: &Repository, kept: &[Index], removed: &[String], abandoned: &[String]) -> Result<()> {
     let Swept { chunks, bytes } = repository.sweep(kept, removed, None).await?;
-    if removed.is_empty() && bytes == 0 {
+    if removed.is_empty() && bytes == 0 && abandoned.is_empty() {
         return Ok(());
+    }
+    for cluster in abandoned {
+        errln!("Will stop keeping a backup for the unfinished restore of cluster {cluster}");
     }
     for name in removed {
         errln!("Will delete backup {name}");
@@ -75,6 +83,7 @@ async fn ask(repository: &Repository, kept: &[Index], removed: &[String]) -> Res
 async fn plan(repository: &Repository, arguments: &Prune) -> Result<(Vec<Index>, Vec<String>)> {
     let names = repository.names().await?;
     arguments.backup.iter().try_for_each(|name| repository.ensure_listed(&names, name))?;
+    let holds = remaining_holds(repository, arguments).await?;
     let (mut removed, others): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| arguments.backup.contains(name));
     let mut indexes = Vec::new();
     for name in &others {
@@ -88,10 +97,39 @@ async fn plan(repository: &Repository, arguments: &Prune) -> Result<(Vec<Index>,
         keep_good_backups(repository, &retention, of_cluster.collect()).await?;
     }
     let mut kept = Vec::new();
-    for (index, keep) in indexes.into_iter().zip(keeps) {
+    for (index, mut keep) in indexes.into_iter().zip(keeps) {
+        if !keep {
+            for hold in holds.iter().filter(|hold| hold.backup == index.name) {
+                errln!("warning: keeping backup {}, because {}", index.name, explain_hold(hold));
+                keep = true;
+            }
+        }
         if keep { kept.push(index) } else { removed.push(index.name) }
     }
     Ok((kept, removed))
+}
+
+/// Returns the holds that the operator does not give up. Fails if one of them is on a backup that `--backup` names.
+async fn remaining_holds(repository: &Repository, arguments: &Prune) -> Result<Vec<Hold>> {
+    let mut holds = repository.holds().await?;
+    for cluster in &arguments.abandon_restore {
+        ensure!(
+            holds.iter().any(|hold| hold.cluster == *cluster),
+            "{repository} keeps no backup for a restore of cluster {cluster}; see `cairn backup list`"
+        );
+    }
+    holds.retain(|hold| !arguments.abandon_restore.contains(&hold.cluster));
+    if let Some(hold) = holds.iter().find(|hold| arguments.backup.contains(&hold.backup)) {
+        bail!("cannot delete backup {}, because {}", hold.backup, explain_hold(hold));
+    }
+    Ok(holds)
+}
+
+fn explain_hold(Hold { cluster, .. }: &Hold) -> String {
+    format!(
+        "cluster {cluster} awaits its chunks; finish that restore with `cairn restore --chunks`, or add \
+         `--abandon-restore {cluster}` if the cluster is gone"
+    )
 }
 
 /// Takes one cluster's backups, oldest first, with whether to keep each. Checks the newest, and keeps older ones in

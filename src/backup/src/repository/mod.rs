@@ -13,7 +13,8 @@
 //!   records instead of the list of blocks, so every backup stores all metadata again.
 //! - `blocks/XX/` has the `shared` metadata records, in blocks of about 100 KiB, and their parity.
 //! - `chunks/XX/` has one object for each distinct chunk, named by a keyed hash.
-//! - `locks/` and `tmp/` have locks, and files that are being written.
+//! - `locks/` has the locks, and a `hold` for each unfinished restore of a cluster.
+//! - `tmp/` has the files that are being written.
 //!
 //! The `keys` are derived from the key file with Argon2id. The store sees the times of backups and the number and sizes
 //! of objects, but no bucket name, object key or content.
@@ -25,6 +26,7 @@
 mod check;
 mod chunks;
 mod header;
+mod hold;
 mod index;
 mod keys;
 mod layout;
@@ -54,6 +56,7 @@ use serde::Serialize;
 pub use self::check::{Depth, Report};
 pub(crate) use self::chunks::{Needed, NeededChunk};
 use self::header::Header;
+pub(crate) use self::hold::Hold;
 pub use self::index::{GroupIndex, Index};
 pub(crate) use self::index::{KeyBytes, format_time};
 use self::keys::Keys;

@@ -46,8 +46,13 @@ pub async fn load(client: &Client, repository: &Repository, index: &Index, damag
 }
 
 /// Records that the cluster lacks the backup's chunks. This must precede [`load`], or the new disks would queue all
-/// chunks for repair.
-pub async fn await_chunks(client: &Client, index: &Index) -> Result<()> {
+/// chunks for repair. A cluster that `serves_meanwhile` also lists them, to tell them from chunks that it loses.
+pub async fn await_chunks(client: &Client, index: &Index, serves_meanwhile: bool) -> Result<()> {
+    if serves_meanwhile {
+        for group in client.map().metadata_groups() {
+            send(client, group, Command::Backup(Box::new(BackupCommand::TrackAwaitedChunks))).await?;
+        }
+    }
     let command = BackupCommand::SetRestore(Some(UnfinishedRestore { backup: index.name.clone() }));
     send(client, ROOT_GROUP, Command::Backup(Box::new(command))).await.map(drop)
 }

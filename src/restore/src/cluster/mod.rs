@@ -147,7 +147,7 @@ async fn fill(
             (summary, Some(locked))
         }
         _ => {
-            metadata::await_chunks(&client, index).await?;
+            metadata::await_chunks(&client, index, arguments.metadata_only).await?;
             metadata::load(&client, repository, index, &damage).await?;
             (metadata::prepare(&client, arguments).await?, None)
         }
@@ -167,6 +167,9 @@ async fn fill(
     summary.not_restored = report_losses(repository, index, &damage, arguments.allow_missing).await?;
     if !summary.metadata_only {
         target.end(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
+    }
+    if summary.metadata_only {
+        summary.is_backup_held = repository.hold_backup(&index.name, &client.map().cluster.to_string()).await?;
     }
     let (root, is_new) = secrets::root_credentials(node).await?;
     (summary.root_access_key, summary.is_root_new) = (root.access_key.clone(), is_new);

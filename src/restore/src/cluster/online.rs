@@ -1,15 +1,14 @@
 //! `cairn restore --chunks`: stores the chunks of a running cluster that was formed with `--metadata-only`.
 //!
-//! The root group records the unfinished restore. Meanwhile the cluster is degraded, refuses backups, and does not
-//! queue absent chunks for repair. The record is removed only after a check of all chunks has found each one complete
-//! or has queued it for repair, which keeps the cluster degraded in turn.
+//! The root group records the unfinished restore. Meanwhile the cluster is degraded and refuses backups, and the
+//! repository holds the backup. The record is removed only after a check of all chunks has found each one complete or
+//! has queued it for repair, which keeps the cluster degraded in turn. The hold is released after that.
 
 use anyhow::{Context, Result, ensure};
 use bytesize::ByteSize;
 use cairn_cli_backup::contents::Damage;
 use cairn_cli_backup::repository::Repository;
 use cairn_cli_common::confirm::{confirm_async, count, must_ask};
-use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::{errln, json::show, outln};
 use cairn_gateway_admin_types::routes;
 use cairn_gateway_admin_types::status::Status;
@@ -23,7 +22,8 @@ use crate::arguments::Restore;
 
 pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()> {
     let endpoint = &arguments.endpoint;
-    let backup = awaited_backup(endpoint).await?;
+    let status = endpoint.call(routes::status()).await?;
+    let backup = awaited_backup(arguments, &status).await?;
     ensure!(
         arguments.backup.is_some() || repository.names().await?.contains(&backup),
         "the cluster awaits the chunks of backup {backup}, which is not in {repository}; to take them from there \
@@ -35,7 +35,8 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
             "warning: the cluster keeps the objects of backup {backup}; only their chunks are sought in {repository}"
         );
     }
-    let status = endpoint.call(routes::status()).await?;
+    // The first step may have used another repository, other credentials or an older release.
+    repository.hold_backup(&index.name, &status.cluster).await?;
     let groups = api::metadata_groups(endpoint, &status)?;
     ensure!(
         arguments.redundancy.is_none_or(|form| form.to_string() == status.redundancy)
@@ -52,6 +53,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
         Box::pin(Target::Remote(endpoint).fill(&groups, (repository, &index), workers, &mut damage)).await?;
     report_losses(repository, &index, &damage, arguments.allow_missing).await?;
     let lost = Target::Remote(endpoint).end(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
+    warn_if_still_held(repository.release_holds(&status.cluster).await, &status);
     let report =
         json!({ "backup": backup, "chunks": complete, "restored": stored, "bytes": bytes, "lost_chunks": lost });
     show(endpoint, &report, || {
@@ -64,24 +66,52 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
     Ok(())
 }
 
-/// Ends the restore without a repository. Deletes nothing, so `--damaged` can still supply the chunks.
-pub async fn abandon(endpoint: &Endpoint, yes: bool) -> Result<()> {
-    let backup = awaited_backup(endpoint).await?;
-    if must_ask(yes) {
+/// Ends the restore, even if the repository is gone. Deletes nothing, so `--damaged` can still supply the chunks.
+pub async fn abandon(arguments: &Restore) -> Result<()> {
+    let endpoint = &arguments.endpoint;
+    let status = endpoint.call(routes::status()).await?;
+    let backup = awaited_backup(arguments, &status).await?;
+    if must_ask(arguments.objects.yes) {
         confirm_async(format!("This ends the restore of backup {backup} for good. Missing chunks count as lost."))
             .await?;
     }
-    let groups = api::metadata_groups(endpoint, &endpoint.call(routes::status()).await?)?;
+    let groups = api::metadata_groups(endpoint, &status)?;
     let lost = Target::Remote(endpoint).end(&groups, false, true).await?;
     show(endpoint, &json!({ "backup": backup, "lost_chunks": lost }), || {
         outln!("Abandoned the restore of backup {backup}, with {} missing.", count(lost, "chunk"));
         outln!("`cairn fsck{}` names their objects. Delete those, or heal them with --damaged.", endpoint.flags());
     });
+    release_hold(arguments, &status).await;
     Ok(())
 }
 
-async fn awaited_backup(endpoint: &Endpoint) -> Result<String> {
-    endpoint.call(routes::backups()).await?.restoring.with_context(|| {
+/// Lets the repository prune the backup that the cluster has awaited. A failure is only a warning.
+async fn release_hold(arguments: &Restore, status: &Status) {
+    let release = async {
+        Repository::open(&arguments.source, &arguments.repository).await?.release_holds(&status.cluster).await
+    };
+    warn_if_still_held(Box::pin(release).await, status);
+}
+
+fn warn_if_still_held(released: Result<()>, status: &Status) {
+    if let Err(error) = released {
+        errln!(
+            "warning: {error:#}; if the repository still keeps a backup for this restore, run `cairn backup prune \
+             REPOSITORY --abandon-restore {}`",
+            status.cluster
+        );
+    }
+}
+
+/// Returns the name of the backup that the cluster awaits. If there is none, releases the hold that an interrupted run
+/// may have left, and fails.
+async fn awaited_backup(arguments: &Restore, status: &Status) -> Result<String> {
+    let endpoint = &arguments.endpoint;
+    let backup = endpoint.call(routes::backups()).await?.restoring;
+    if backup.is_none() {
+        release_hold(arguments, status).await;
+    }
+    backup.with_context(|| {
         format!(
             "the cluster at {} awaits no chunks: its restore has ended, or it was not formed with --metadata-only; to \
              put back lost chunks, use --damaged",

@@ -25,6 +25,9 @@ pub struct Summary {
     /// Whether the chunks were left out.
     #[serde(default)]
     pub metadata_only: bool,
+    /// Whether the repository keeps the backup from being pruned until the chunks are restored.
+    #[serde(default)]
+    pub is_backup_held: bool,
     /// The number of objects, versions and buckets whose data the repository lacks.
     #[serde(default)]
     pub not_restored: u64,
@@ -118,6 +121,10 @@ impl Summary {
         if self.metadata_only {
             outln!("Then start the other nodes with empty directories. Once all have joined, restore the chunks:");
             outln!("  cairn restore REPOSITORY --key-file FILE --chunks");
+            match self.is_backup_held {
+                true => outln!("Until then, `cairn backup prune` keeps this backup."),
+                false => outln!("Do not prune the repository until then: nothing keeps this backup."),
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ pub mod cache;
 mod clock;
 mod prefetch;
 mod ranges;
+pub mod restore;
 pub mod undelete;
 pub mod upgrade;
 pub mod usage;

@@ -46,12 +46,20 @@ pub enum BackupCommand {
     /// Records that the chunks of a loaded backup have yet to be stored, or with `None` that this has ended. Root group
     /// only; needs cluster level 6.
     SetRestore(Option<UnfinishedRestore>),
+    /// Makes the group list the chunks of the frames that it loads from now on as awaited from the backup. A chunk
+    /// leaves that list through `StopAwaiting`, or when a client writes it. Needs cluster level 7, like the next two.
+    TrackAwaitedChunks,
+    /// Takes chunks off that list, because the restore has stored them or has given them up.
+    StopAwaiting { hashes: Vec<[u8; 32]> },
+    /// Deletes the group's list of awaited chunks, if it has one.
+    ForgetAwaitedChunks,
 }
 
 impl BackupCommand {
     /// See `Command::level`.
     pub fn level(&self) -> Level {
         match self {
+            Self::TrackAwaitedChunks | Self::StopAwaiting { .. } | Self::ForgetAwaitedChunks => Level::V7,
             Self::SetRestore(_) => Level::V6,
             Self::RecordDestination { .. } => Level::V5,
             Self::Hold { .. }
@@ -106,8 +114,8 @@ pub struct Destination {
     pub lost_chunks: u64,
 }
 
-/// A backup of which the cluster has the metadata, but not yet all chunks. Until it does, a chunk that no disk has is
-/// not considered lost.
+/// A backup of which the cluster has the metadata, but not yet all chunks. `client::restore` tells which chunks those
+/// are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfinishedRestore {
     pub backup: String,

@@ -73,6 +73,7 @@ requests! { Query, Answer, Query, identity, Some;
     Backup {} -> BackupStatus { Answer::Backup(status) => *status }
     BackupDestinations {} -> Vec<backup::Destination> { Answer::BackupDestinations(all) => all }
     UnfinishedRestore {} -> Option<backup::UnfinishedRestore> { Answer::UnfinishedRestore(restore) => restore }
+    AwaitedChunks { hashes: Vec<Hash> } -> Option<Vec<Hash>> { Answer::AwaitedChunks(awaited) => awaited }
 
     UserByAccessKey { access_key: String } -> Option<Box<UserRecord>> { Answer::User(user) => user }
     UserById { id: UserId } -> Option<Box<UserRecord>> { Answer::User(user) => user }

@@ -278,6 +278,10 @@ pub enum Query {
     PendingChunks {
         limit: u32,
     },
+    /// Those of the chunks that a restore has yet to store; `None` if the group has no such list. Needs cluster level 7.
+    AwaitedChunks {
+        hashes: Vec<[u8; 32]>,
+    },
 }
 
 /// The fields of `Query::Object`.
@@ -461,6 +465,7 @@ pub enum Answer {
     Shareable(Option<Box<super::record::Shareable>>),
     UnfinishedRestore(Option<super::backup::UnfinishedRestore>),
     PendingWrites(u64),
+    AwaitedChunks(Option<Vec<[u8; 32]>>),
 }
 
 /// A version that marks its key as deleted.

@@ -26,7 +26,8 @@ impl Level {
     pub const V5: Self = Self(5);
     /// Early garbage collection, and copies that share chunks.
     pub const V6: Self = Self(6);
-    /// Multipart uploads that keep a write condition, and voters that lack the space to catch up.
+    /// Multipart uploads that keep a write condition, voters that lack the space to catch up, and lists of the chunks
+    /// that a restore awaits.
     pub const V7: Self = Self(7);
     /// The highest level that this binary supports. New clusters start at it.
     pub const NEWEST: Self = Self::V7;

@@ -1,13 +1,13 @@
-//! Holds on garbage collection during a backup, and loading a backup into a new cluster.
+//! Holds on garbage collection during a backup, loading a backup into a new cluster, and the chunks that it awaits.
 
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{
     BackupCommand, CompletedBackup, Destination, Hold, MAX_BACKUP_NAME_LEN, MAX_DESTINATIONS, MAX_HOLD_MS, MAX_HOLDS,
     UnfinishedRestore,
 };
-use cairn_storage_api::meta::command::{Command, Outcome, Rejection, RootCommand};
+use cairn_storage_api::meta::command::{Command, NewBody, Outcome, Rejection, RootCommand};
 use cairn_storage_api::meta::record::{VersionRecord, VersionSelector};
-use cairn_storage_base::types::{ROOT_GROUP, UnixMillis, VersionId};
+use cairn_storage_base::types::{MAX_CHUNKS_PER_BODY, ROOT_GROUP, UnixMillis, VersionId};
 
 use super::objects::Place;
 use super::time::SKEW_MS;
@@ -15,7 +15,8 @@ use super::{Applied, Applier, require};
 use crate::error::MetaError;
 use crate::overlay::Read;
 use crate::schema::backup::is_portable;
-use crate::schema::{Cf, PREFIX_LEN};
+use crate::schema::{Cf, PREFIX_LEN, referenced_hash};
+use crate::stored::Flag;
 use crate::stored::backup::{Content, Destinations, End, Frame, Holds, Loading, Record, Verbatim, VersionBase};
 use crate::versions;
 
@@ -37,6 +38,12 @@ impl Applier<'_> {
                 self.record_destination(*location, name, *lost_chunks)?;
             }
             BackupCommand::SetRestore(restore) => self.set_restore(restore.as_ref())?,
+            BackupCommand::TrackAwaitedChunks => self.track_awaited_chunks()?,
+            BackupCommand::StopAwaiting { hashes } => {
+                require(hashes.len() <= MAX_CHUNKS_PER_BODY)?;
+                hashes.iter().for_each(|hash| self.stop_awaiting(hash));
+            }
+            BackupCommand::ForgetAwaitedChunks => self.forget_awaited_chunks(),
             BackupCommand::BeginLoad => self.begin_load()?,
             BackupCommand::Load { frame } => self.load_frame(frame)?,
             BackupCommand::FinishLoad => self.finish_load()?,
@@ -129,6 +136,36 @@ impl Applier<'_> {
         Ok(self.overlay.put(key, restore)?)
     }
 
+    fn track_awaited_chunks(&mut self) -> Applied<()> {
+        require(self.group != ROOT_GROUP)?;
+        self.overlay.put(self.keys.tracks_awaited_chunks(), &Flag)?;
+        self.origin.tracks_awaited_chunks = true;
+        Ok(())
+    }
+
+    fn stop_awaiting(&mut self, hash: &[u8; 32]) {
+        if self.origin.tracks_awaited_chunks {
+            self.overlay.delete(self.keys.awaited_chunk(hash));
+        }
+    }
+
+    /// Takes the chunks that a client has written off the list of awaited ones, because an acknowledged object now
+    /// relies on their pieces. The body of a copy that shares its source's chunks names no disks, and has written none.
+    pub(super) fn stop_awaiting_written(&mut self, body: &NewBody) {
+        if let NewBody::Chunks { chunks, disks, .. } = body
+            && !disks.is_empty()
+        {
+            chunks.iter().for_each(|chunk| self.stop_awaiting(&chunk.hash));
+        }
+    }
+
+    fn forget_awaited_chunks(&mut self) {
+        if std::mem::take(&mut self.origin.tracks_awaited_chunks) {
+            self.overlay.drop_range(self.keys.awaited_chunks());
+            self.overlay.delete(self.keys.tracks_awaited_chunks());
+        }
+    }
+
     /// Rejects a command that could read or change a partly loaded state. Garbage collection, for one, would take a
     /// record that is not loaded yet for corruption.
     pub(super) fn check_not_loading(&self, command: &Command) -> Result<(), Rejection> {
@@ -208,6 +245,12 @@ impl Applier<'_> {
         let records = records.into_iter().map(check).collect::<Option<Vec<_>>>().ok_or(Rejection::Invalid)?;
         self.changes_buckets = true;
         for (key, value) in records {
+            if self.origin.tracks_awaited_chunks
+                && key.cf == Cf::References
+                && let Some(hash) = referenced_hash(&key.bytes)
+            {
+                self.overlay.put(self.keys.awaited_chunk(&hash), &Flag)?;
+            }
             self.overlay.put(key, &value)?;
         }
         Ok(())

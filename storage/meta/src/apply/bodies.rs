@@ -63,6 +63,7 @@ impl Applier<'_> {
                 self.write_chunks(*id, chunks)?;
                 self.write_manifest(*id, &ManifestHeader::new(size, ManifestKind::Chunks))?;
                 self.queue_missing_pieces(body)?;
+                self.stop_awaiting_written(body);
                 Ok(Body::Manifest(*id))
             }
         }

@@ -35,8 +35,10 @@ impl Applier<'_> {
         let part = NewPart { number: *number, id: *id, size: *size, md5: digests.md5, checksum, body: &body };
 
         let outcome = self.put_part((*bucket, key), *upload, part)?;
-        self.queue_missing_pieces(head)?;
-        self.queue_missing_pieces(tail)?;
+        for written in [head, tail] {
+            self.queue_missing_pieces(written)?;
+            self.stop_awaiting_written(written);
+        }
         let header = ManifestHeader { digests: Some(*digests), ..self.manifest(*id)? };
         self.overlay.put(self.keys.manifest(*id), &header)?;
         Ok(outcome)

@@ -117,6 +117,49 @@ fn rich_group() -> (Rig, BTreeSet<[u8; 32]>) {
 }
 
 #[test]
+fn a_loaded_chunk_is_awaited_until_it_arrives_or_a_client_writes_it() {
+    use cairn_storage_api::meta::command::NewBody;
+    use cairn_storage_api::meta::query::{Answer, Query};
+
+    let mut source = at_level_4(Rig::with_bucket());
+    let loaded = source.put_chunks("loaded", &[5, 6, 7]);
+    let dir = tempfile::tempdir().unwrap();
+    let mut rig = new_cluster(&dir, source.store.group());
+    assert_eq!(run(&mut rig, BackupCommand::TrackAwaitedChunks), Err(Rejection::LevelTooLow));
+    rig.run(Command::SetLevel { level: Level::V7 }).unwrap();
+    run(&mut rig, BackupCommand::TrackAwaitedChunks).unwrap();
+    restore(&mut rig, &export(&source));
+    let hashes = [hash(loaded, 0), hash(loaded, 1), hash(loaded, 2), [0; 32]];
+    let assert_awaited = |rig: &Rig, expected: Option<&[[u8; 32]]>| {
+        let found = rig.ask(Query::AwaitedChunks { hashes: hashes.to_vec() });
+        assert_eq!(found, Answer::AwaitedChunks(expected.map(<[_]>::to_vec)));
+    };
+    assert_awaited(&rig, Some(&hashes[..3]));
+    assert_eq!(contents(&rig), contents(&source), "a backup would carry the list");
+
+    // A copy that shares a chunk names no disks.
+    for (number, is_written, expected) in [(0xf0, false, &hashes[..3]), (0xf1, true, &hashes[1..3])] {
+        let (mut body, size) = crate::testing::chunks(loaded, &[5]);
+        let NewBody::Chunks { id, disks, acknowledged, homes, .. } = &mut body else { unreachable!() };
+        *id = ManifestId([number; 16]);
+        if !is_written {
+            disks.clear();
+            acknowledged.fill(0);
+            homes.fill(0);
+        }
+        rig.put("same bytes", body, size).unwrap();
+        assert_awaited(&rig, Some(expected));
+    }
+    run(&mut rig, BackupCommand::StopAwaiting { hashes: vec![hashes[1]] }).unwrap();
+    assert_awaited(&rig, Some(&hashes[2..3]));
+
+    run(&mut rig, BackupCommand::ForgetAwaitedChunks).unwrap();
+    assert_awaited(&rig, None);
+    run(&mut rig, BackupCommand::TrackAwaitedChunks).unwrap();
+    assert_awaited(&rig, Some(&[]));
+}
+
+#[test]
 fn deleting_the_first_object_changes_few_frames_of_an_export() {
     let mut rig = at_level_4(Rig::with_bucket());
     for number in 0..=255 {

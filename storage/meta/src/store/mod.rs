@@ -250,7 +250,9 @@ impl Live {
         let marker: Option<Marker> = load(db, &keys.marker())?;
         let loading: Option<Loading> = load(db, &keys.loading())?;
         let VersionBase(version_base) = load(db, &keys.version_base())?.unwrap_or_default();
-        let origin = Origin { is_loading: loading.is_some_and(|loading| !loading.is_finished), version_base };
+        let tracking: Option<crate::stored::Flag> = load(db, &keys.tracks_awaited_chunks())?;
+        let is_loading = loading.is_some_and(|loading| !loading.is_finished);
+        let origin = Origin { is_loading, tracks_awaited_chunks: tracking.is_some(), version_base };
         Ok(Self { state: state.unwrap_or_default(), origin, marker: marker.map(|marker| marker.0.into()), pointed })
     }
 }

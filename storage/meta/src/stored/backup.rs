@@ -100,10 +100,11 @@ pub(crate) struct Loading {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct VersionBase(pub u64);
 
-/// What every command must know of [`Loading`] and [`VersionBase`]. It is kept in memory, to save their lookups.
+/// What every command must know of the group's restore. It is kept in memory, to save lookups.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Origin {
     pub is_loading: bool,
+    pub tracks_awaited_chunks: bool,
     pub version_base: u64,
 }
 

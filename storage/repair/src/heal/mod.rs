@@ -1,7 +1,7 @@
 //! Processes the repair queue of each Raft group that this node leads: queries a chunk's assigned disks, and sends a
 //! verified copy to those that lack one. A chunk without an intact copy is rebuilt from the good blocks of its damaged
-//! copies. A chunk that cannot be rebuilt stays queued while an object needs it. `coded` handles the chunks of a cluster
-//! that has shards.
+//! copies. A chunk that cannot be rebuilt stays queued while an object needs it, unless a restore awaits it. `coded`
+//! handles the chunks of a cluster that has shards.
 //!
 //! # Invariants
 //! - Known damage keeps the status `degraded` for as long as an object or an upload needs the chunk.
@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use cairn_storage_api::client::restore::awaited_chunks;
 use cairn_storage_api::client::{DiskError, RepairService, ServiceError};
 use cairn_storage_api::meta::record::RepairEntry;
 use cairn_storage_api::meta::{Command, UnexpectedResponse, queries};
@@ -182,9 +183,12 @@ impl Heal<'_> {
         }
         drop(ends);
         // A deleted object's manifest references its chunks for hours, but they no longer need repair.
-        let needed = client.needed(self.group, lost.iter().map(|(entry, _)| entry.hash).collect()).await;
+        let hashes: Vec<_> = lost.iter().map(|(entry, _)| entry.hash).collect();
+        let needed = client.needed(self.group, hashes.clone()).await;
+        let awaited = awaited_chunks(client, self.group, hashes).await;
         for (at, (entry, error)) in lost.into_iter().enumerate() {
-            if needed.as_ref().is_ok_and(|needed| needed.get(at) == Some(&false)) {
+            let is_awaited = awaited.as_ref().is_ok_and(|awaited| awaited.contains(&entry.hash));
+            if is_awaited || needed.as_ref().is_ok_and(|needed| needed.get(at) == Some(&false)) {
                 seen.remove(&entry.hash);
                 done.push((entry.hash, entry.queued_ms));
             } else {

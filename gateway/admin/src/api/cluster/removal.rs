@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_api::client::Client;
+use cairn_storage_api::client::{Client, restore};
 use cairn_storage_api::cluster::tolerance;
 use cairn_storage_api::meta::{Command, pending, queries};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupId, Level};
@@ -190,7 +190,8 @@ impl Search<'_> {
             && pieces.any(|piece| piece.state == PieceState::Unreachable && self.seen.is_up(piece.disk))
     }
 
-    async fn lost_among(&self, group: GroupId, mut chunks: Vec<ChunkId>) -> Result<Vec<ChunkId>, S3Error> {
+    async fn lost_among(&self, group: GroupId, chunks: Vec<ChunkId>) -> Result<Vec<ChunkId>, S3Error> {
+        let mut chunks = restore::without_awaited(self.client, chunks).await?;
         // Twice, because a move or a conversion can hide a chunk from one lookup.
         for _ in 0..2 {
             let found = self.locate_on_running_disks(&chunks).await;

@@ -37,6 +37,7 @@ impl MetaService for StartingNode {
             Query::References { after: None, .. } => Answer::References(vec![[7; 32]]),
             Query::References { .. } => Answer::References(Vec::new()),
             Query::Needed { hashes } => Answer::Referenced(vec![true; hashes.len()]),
+            Query::UnfinishedRestore => Answer::UnfinishedRestore(None),
             _ => Answer::Invalid,
         };
         ready(Ok(response)).boxed()

@@ -54,7 +54,8 @@ pub(super) fn add_problems(findings: &mut Findings, seen: &Observation, facts: &
             format!("The restore of backup {} has not finished, so some objects cannot be read.", restore.backup),
             "Once all nodes have joined, run `cairn restore REPOSITORY --chunks`, unless it is running.",
         );
-    } else if examined.lost > 0 {
+    }
+    if examined.lost > 0 {
         findings.add(
             Health::Degraded,
             "data-lost",

@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_storage_api::client::Client;
+use cairn_storage_api::client::restore::{AwaitedChunks, awaited_chunks};
 use cairn_storage_api::cluster::tolerance;
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::placement::Tolerance;
@@ -23,7 +24,7 @@ const MAX_EXAMINED: usize = 1000;
 /// The most chunks of a group that are read, because only a read explains why they were reported as damaged.
 const MAX_VERIFIED: usize = 4;
 
-/// The result of looking up the chunks in doubt. Only those that an object or upload needs are counted.
+/// The result of looking up the chunks in doubt. Those that nothing needs, or a restore awaits, are not counted.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Examined {
     /// Whether the repair queues hold more than pieces in flight.
@@ -155,7 +156,11 @@ async fn examine_group(
         chunks.extend(entries.iter().map(|entry| ChunkId { group, hash: entry.hash }));
         reported.extend(entries.iter().filter(|entry| entry.known.is_empty()).map(|entry| entry.hash));
     }
-    let chunks: Vec<ChunkId> = chunks.into_iter().collect();
+    let awaited = match observation.restore {
+        Ok(Some(_)) => awaited_chunks(client, group, chunks.iter().map(|chunk| chunk.hash).collect()).await.ok()?,
+        _ => AwaitedChunks::NoRestore,
+    };
+    let chunks: Vec<ChunkId> = chunks.into_iter().filter(|chunk| !awaited.contains(&chunk.hash)).collect();
     let found = copies::locate(client, map, &chunks, false).await;
     let needed = client.needed(group, chunks.iter().map(|chunk| chunk.hash).collect()).await.ok()?;
     let needed = found.into_iter().zip(needed).filter_map(|(copies, is_needed)| is_needed.then_some(copies));
@@ -176,7 +181,7 @@ async fn examine_group(
     let each = found.iter().map(|copies| {
         let (is_recoverable, may_be_elsewhere) = (copies.is_recoverable(), copies.has(PieceState::Unreachable));
         Examined {
-            lost: (!is_recoverable && !may_be_elsewhere).into(),
+            lost: (!is_recoverable && !may_be_elsewhere && awaited != AwaitedChunks::Unknown).into(),
             unreachable: (!is_recoverable && may_be_elsewhere).into(),
             corrupt: (is_recoverable
                 && (!copies.is_readable() || copies.has(PieceState::Corrupt) || copies.has(PieceState::Unreadable)))

@@ -109,8 +109,8 @@ pub(super) fn evaluate(seen: &Observation) -> Status {
     let condition = match () {
         () if is_metadata_down => Condition::MetadataUnavailable,
         () if findings.has("data-unavailable") => Condition::DataUnavailable,
-        () if findings.has("restore-unfinished") => Condition::Restoring,
         () if findings.has("data-lost") => Condition::DataLost,
+        () if findings.has("restore-unfinished") => Condition::Restoring,
         () if map.lacks_second_node() || seen.lacks_space_for_writes(map) => Condition::WritesFail,
         () if reached.unknown.is_some() || findings.has("data-unchecked") || seen.is_audit_due() => {
             Condition::ToleranceUnknown

@@ -5,7 +5,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_protocol::body::body_read_error;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
-use cairn_storage_api::client::Client;
+use cairn_storage_api::client::{Client, restore};
 use cairn_storage_api::meta::Command;
 use cairn_storage_base::types::{ChunkId, GroupId};
 use futures::TryStreamExt;
@@ -23,7 +23,7 @@ pub async fn put(gateway: &Gateway, pass: Pass, request: Request, group: &str, h
         let repair = Command::QueueRepair { hashes: vec![id.hash], known: Vec::new() };
         client.submit(group, repair).await?.map_err(unexpected_rejection)?;
     }
-    Ok(())
+    Ok(restore::stop_awaiting(client, group, vec![id.hash]).await?)
 }
 
 pub(super) fn parse_group(client: &Client, text: &str) -> Result<GroupId, S3Error> {

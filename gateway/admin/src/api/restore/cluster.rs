@@ -5,10 +5,9 @@ use std::collections::HashSet;
 use cairn_gateway_admin_types::backup::ChunkPage;
 use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
-use cairn_storage_api::client::{Client, backup};
-use cairn_storage_api::meta::backup::BackupCommand;
+use cairn_storage_api::client::{Client, backup, restore};
 use cairn_storage_api::meta::{Command, queries};
-use cairn_storage_base::types::{ChunkId, GroupId, ROOT_GROUP};
+use cairn_storage_base::types::{ChunkId, GroupId};
 use cairn_storage_erasure::locate::{Search, locate};
 use futures::future::BoxFuture;
 
@@ -57,6 +56,8 @@ async fn check(client: &Client, group: GroupId, after: Option<&str>, repair: boo
     let mut needed = client.needed(group, incomplete.clone()).await?.into_iter();
     incomplete.retain(|_| needed.next() != Some(false));
     if repair && !incomplete.is_empty() {
+        // Repair would drop the entry of a chunk that is still awaited.
+        restore::stop_awaiting(client, group, incomplete.clone()).await?;
         let command = Command::QueueRepair { hashes: incomplete.clone(), known: Vec::new() };
         client.submit(group, command).await?.map_err(unexpected_rejection)?;
     }
@@ -68,11 +69,9 @@ async fn check(client: &Client, group: GroupId, after: Option<&str>, repair: boo
 /// Removes the record of an unfinished restore, if there is one.
 ///
 /// # Errors
-/// The root group does not respond.
+/// A group does not respond.
 pub async fn end_restore(client: &Client) -> Result<(), S3Error> {
-    if let Some(restore) = backup::unfinished_restore(client).await? {
-        let command = Command::Backup(Box::new(BackupCommand::SetRestore(None)));
-        client.submit(ROOT_GROUP, command).await?.map_err(unexpected_rejection)?;
+    if let Some(restore) = restore::end(client).await? {
         tracing::info!(backup = restore.backup, "the restore of the cluster ended");
     }
     Ok(())

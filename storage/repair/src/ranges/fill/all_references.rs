@@ -56,7 +56,7 @@ async fn audit_group(client: &Client, group: GroupId, progress: &mut Progress) -
         let map = client.map();
         let mut audit = Audit::new(client, &map, group, vec![(0, with_prefix(prefix, 0)..=with_prefix(prefix, 0xff))]);
         let mut unreadable = 0;
-        while let Some(page) = audit.next_unreadable().await? {
+        while let Some(page) = audit.next_unreadable(|_| false).await? {
             if page.is_empty() {
                 continue;
             }

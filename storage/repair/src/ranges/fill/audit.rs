@@ -3,7 +3,8 @@
 
 use std::ops::RangeInclusive;
 
-use cairn_storage_api::client::{Client, backup};
+use cairn_storage_api::client::Client;
+use cairn_storage_api::client::restore::{AwaitedChunks, awaited_chunks};
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::types::{ChunkId, ClusterMap, GroupId};
 use cairn_storage_erasure::locate::{Search, locate};
@@ -45,8 +46,15 @@ impl<'a> Audit<'a> {
     }
 
     /// Checks the next page. Returns the needed chunks in it that the disks which are up cannot restore, each with the
-    /// number of its range, or `None` after the last page.
-    pub async fn next_unreadable(&mut self) -> Result<Option<Vec<(usize, Hash)>>, FillError> {
+    /// number of its range, or `None` after the last page. Omits the chunks that a restore awaits.
+    ///
+    /// `may_return` tells for a range's number whether absent disks may have its chunks. If the awaited chunks are
+    /// unknown, only those ranges are checked, so that their disks are not given up. The restore's own final check
+    /// finds the losses in the others.
+    pub async fn next_unreadable(
+        &mut self,
+        may_return: impl Fn(usize) -> bool,
+    ) -> Result<Option<Vec<(usize, Hash)>>, FillError> {
         let Some((_, first)) = self.spans.last() else { return Ok(None) };
         let group = self.group;
         let failed = |error| FillError::Group(group, error);
@@ -59,22 +67,26 @@ impl<'a> Audit<'a> {
             wanted.extend(self.spans.last().filter(|(_, span)| span.contains(&hash)).map(|(at, _)| (*at, hash)));
         }
         self.after = Some(last);
+        self.retain_unreadable(&mut wanted, Search::Rows).await;
+        let hashes = wanted.iter().map(|(_, hash)| *hash).collect();
+        match awaited_chunks(self.client, group, hashes).await.map_err(failed)? {
+            AwaitedChunks::Unknown => wanted.retain(|(at, _)| may_return(*at)),
+            awaited => wanted.retain(|(_, hash)| !awaited.contains(hash)),
+        }
         // A conversion can hide a chunk from one lookup, and a stand-in disk from those in its rows.
-        for search in [Search::Rows, Search::Everywhere] {
-            let chunks: Vec<ChunkId> = wanted.iter().map(|(_, hash)| ChunkId { group, hash: *hash }).collect();
-            let mut located = Vec::new();
-            for batch in chunks.chunks((LOOKUPS_AT_A_TIME / self.map.disks.len().max(1)).max(1)) {
-                located.extend(locate(self.client, self.map, batch, search).await);
-            }
-            let mut located = located.into_iter();
-            wanted.retain(|_| located.next().is_none_or(|located| located.readable_forms().is_empty()));
-        }
-        // Repair has no source for the chunks that a restore has yet to store, and the restore ends with its own audit.
-        if !wanted.is_empty() && backup::unfinished_restore(self.client).await.map_err(failed)?.is_some() {
-            return Ok(None);
-        }
+        self.retain_unreadable(&mut wanted, Search::Everywhere).await;
         let needed = self.client.needed(group, wanted.iter().map(|(_, hash)| *hash).collect()).await.map_err(failed)?;
         Ok(Some(wanted.into_iter().zip(needed).filter_map(|(chunk, is_needed)| is_needed.then_some(chunk)).collect()))
+    }
+
+    async fn retain_unreadable(&self, wanted: &mut Vec<(usize, Hash)>, search: Search) {
+        let chunks: Vec<ChunkId> = wanted.iter().map(|(_, hash)| ChunkId { group: self.group, hash: *hash }).collect();
+        let mut located = Vec::new();
+        for batch in chunks.chunks((LOOKUPS_AT_A_TIME / self.map.disks.len().max(1)).max(1)) {
+            located.extend(locate(self.client, self.map, batch, search).await);
+        }
+        let mut located = located.into_iter();
+        wanted.retain(|_| located.next().is_none_or(|located| located.readable_forms().is_empty()));
     }
 }
 

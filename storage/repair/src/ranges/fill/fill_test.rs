@@ -205,6 +205,29 @@ async fn chunks_whose_copies_were_all_on_removed_disks_are_queued_as_lost() {
 }
 
 #[tokio::test]
+async fn a_restore_exempts_only_the_chunks_that_it_is_known_to_await_from_the_audit() {
+    for (is_awaited, state, expected, queued) in [
+        (Some(true), DiskState::Out, Outcome::Finished, 0),
+        (Some(true), DiskState::Removed, Outcome::Finished, 0),
+        (Some(false), DiskState::Out, Outcome::Stuck, 0),
+        (Some(false), DiskState::Removed, Outcome::Finished, 1),
+        // A restore that began below cluster level 7.
+        (None, DiskState::Out, Outcome::Stuck, 0),
+        (None, DiskState::Removed, Outcome::Finished, 0),
+    ] {
+        let test = Test::new(row(&[1, 2], &[1, 2], &[(4, 0)]), None);
+        let chunk = test.copy(0, 8, &[]);
+        let cluster = &test.world.cluster;
+        *cluster.restore.lock() = Some(cairn_storage_api::meta::backup::UnfinishedRestore { backup: "b".to_owned() });
+        *cluster.awaited.lock() = is_awaited.map(|is_awaited| Vec::from_iter(is_awaited.then_some(chunk.hash)));
+        cluster.down.lock().insert(disk_id(4));
+        test.world.change_map(|map| map.disks[3].state = state);
+        assert_eq!(test.fill().await, expected, "{is_awaited:?} {state:?}");
+        assert_eq!(cluster.damaged.lock().len(), queued, "{is_awaited:?} {state:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_row_whose_disks_have_returned_with_their_shards_does_not_wait_for_a_dead_leaver() {
     let scheme = Scheme::new(2, 2).unwrap();
     let test = Test::new(row(&[2, 3, 4], &[], &[]), Some((scheme, row(&[1, 2, 3, 4], &[1, 2, 3, 4], &[(5, 0)]))));

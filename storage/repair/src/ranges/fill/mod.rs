@@ -306,7 +306,7 @@ impl<'a> Filler<'a> {
                 (at, span.start().hash..=span.end().hash)
             });
             let mut audit = Audit::new(self.world.client(), map, group, spans.collect());
-            while let Some(unreadable) = audit.next_unreadable().await? {
+            while let Some(unreadable) = audit.next_unreadable(|at| rows[at].1).await? {
                 let (waiting, lost): (Vec<_>, Vec<_>) = unreadable.into_iter().partition(|(at, _)| rows[*at].1);
                 for (at, _) in waiting {
                     audit.skip(at);

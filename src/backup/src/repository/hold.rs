@@ -1,0 +1,79 @@
+//! Holds, which keep a backup from being pruned while a restored cluster awaits its chunks.
+//!
+//! A hold is an empty object called `awaited.BACKUP.CLUSTER`, and never expires. It lies among the locks, so that
+//! credentials that can lock the repository can also hold and release a backup. Its name is not that of a lock, so
+//! older releases neither trip over it nor remove it; nor does their prune honor it.
+
+use anyhow::{Context, Result};
+use cairn_cli_common::errln;
+use futures::TryStreamExt;
+
+use super::Repository;
+use super::layout::{LOCKS, is_backup_name};
+use super::medium::is_unwritable;
+
+const PREFIX: &str = "awaited.";
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Hold {
+    pub backup: String,
+    /// The id of the restored cluster.
+    pub cluster: String,
+}
+
+impl Hold {
+    fn parse(name: &str) -> Option<Self> {
+        let (backup, cluster) = name.strip_prefix(PREFIX)?.split_once('.')?;
+        let is_cluster_id = !cluster.is_empty() && cluster.bytes().all(|byte| byte.is_ascii_hexdigit());
+        (is_backup_name(backup) && is_cluster_id)
+            .then(|| Self { backup: backup.to_owned(), cluster: cluster.to_owned() })
+    }
+
+    fn object(&self) -> String {
+        format!("{LOCKS}/{PREFIX}{}.{}", self.backup, self.cluster)
+    }
+}
+
+impl Repository {
+    /// Keeps `backup` for the restore of `cluster`, until [`Self::release_holds`]. The caller must have a lock. Returns
+    /// whether the backup is held; if the repository is read-only, it warns instead.
+    ///
+    /// # Errors
+    /// The repository fails, or `cluster` is not a cluster id.
+    pub async fn hold_backup(&self, backup: &str, cluster: &str) -> Result<bool> {
+        let hold = Hold::parse(&format!("{PREFIX}{backup}.{cluster}")).context("the cluster reports an invalid id")?;
+        if self.holds().await?.contains(&hold) {
+            return Ok(true);
+        }
+        match self.medium.touch(&hold.object()).await {
+            Ok(()) => self.medium.sync(LOCKS).await.map(|()| true),
+            Err(error) if is_unwritable(&error) => {
+                errln!(
+                    "warning: {self} is not writable, so a prune could delete backup {backup} before the restore ends; \
+                     suspend pruning, or create the empty file {self}/{}",
+                    hold.object()
+                );
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Removes the holds of `cluster`, if it has any.
+    ///
+    /// # Errors
+    /// The repository fails, or is read-only.
+    pub async fn release_holds(&self, cluster: &str) -> Result<()> {
+        for hold in self.holds().await?.iter().filter(|hold| hold.cluster == cluster) {
+            self.medium.delete(&hold.object()).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn holds(&self) -> Result<Vec<Hold>> {
+        let names: Vec<String> = self.medium.list(LOCKS).map_ok(|entry| entry.name).try_collect().await?;
+        let mut holds: Vec<Hold> = names.iter().filter_map(|name| Hold::parse(name)).collect();
+        holds.sort();
+        Ok(holds)
+    }
+}
