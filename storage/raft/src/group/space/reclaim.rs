@@ -159,7 +159,7 @@ impl Pass<'_> {
         }
         // A purge is not fsynced. If a crash undid it, the log would have a gap.
         if let Err(error) = self.db.database().flush_wal(true) {
-            self.db.fail(&error.to_string());
+            self.db.fail(error.as_ref());
             return Err(io::Error::other(error));
         }
         let log = self.db.log_family()?;
