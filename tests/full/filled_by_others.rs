@@ -171,6 +171,29 @@ async fn a_disk_whose_database_failed_for_lack_of_space_serves_reads_until_it_is
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_failed_disk_is_reopened_if_its_unflushed_writes_need_a_part_of_the_ballast() {
+    let Some(rig) = Rig::start(1).await else { return };
+    // With their log entries, these take about 6 MiB. The ballast has 8 MiB, and grows until 4 MiB are free.
+    for number in 0..180 {
+        rig.s3.put("full", &format!("inline{number}"), body(number, 16 << 10)).await;
+    }
+    let filler = rig.disk.0.join("filler");
+    File::create(&filler).expect("a file");
+    rig.take_all_inodes();
+    eventually("the database fails", TIMEOUT, async || {
+        let _ = rig.s3.try_delete("full", "missing").await;
+        rig.server.has_logged("serves only reads")
+    })
+    .await;
+    take_space(&filler, 4 << 20);
+    rig.free_space();
+    eventually("a delete succeeds", TIMEOUT, async || {
+        rig.s3.try_delete("full", "small").await.is_ok_and(|status| status.is_success())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_start_on_a_full_disk_names_the_cause_and_loses_nothing() {
     let Some(mut rig) = Rig::start(1).await else { return };
     rig.take_all_bytes();

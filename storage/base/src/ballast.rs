@@ -11,6 +11,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::fs::FallocateFlags;
 
@@ -41,6 +42,7 @@ pub const FRUGAL_ROCKSDB_OPTIONS: &str = "avoid_flush_during_recovery=true;allow
 pub struct Ballast {
     path: PathBuf,
     reserve: u64,
+    may_grow: AtomicBool,
 }
 
 impl Ballast {
@@ -53,7 +55,12 @@ impl Ballast {
             // The file is too long or is sparse.
             remove(&path);
         }
-        Self { path, reserve }
+        Self { path, reserve, may_grow: AtomicBool::new(true) }
+    }
+
+    /// Keeps [`Self::keep`] from taking back the space that is released to reopen a failed disk.
+    pub fn stop_growing(&self) {
+        self.may_grow.store(false, Ordering::Relaxed);
     }
 
     /// Shrinks or grows the ballast file, given the file system's `free` bytes. Returns the usable free space, which
@@ -67,7 +74,7 @@ impl Ballast {
         if free < len / 4 && held > len / 4 * 3 {
             tracing::warn!(path = %self.path.display(), free, "disk is full; releasing a part of its ballast file");
             shrink(&self.path, len / 4 * 3);
-        } else if held < len && free >= len / 2 + len / 8 {
+        } else if held < len && free >= len / 2 + len / 8 && self.may_grow.load(Ordering::Relaxed) {
             let wanted = len.min(held + (free - len / 2));
             if let Err(error) = grow(&self.path, wanted, preallocate) {
                 tracing::warn!(path = %self.path.display(), %error, "failed to grow the ballast file");

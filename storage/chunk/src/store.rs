@@ -334,6 +334,11 @@ impl ChunkStore {
         self.shared.room.reserve.store(bytes, Ordering::Relaxed);
     }
 
+    /// Stops growing [`Options::ballast`] for as long as the store is open.
+    pub fn stop_growing_ballast(&self) {
+        self.shared.options.ballast.iter().for_each(|ballast| ballast.stop_growing());
+    }
+
     /// Whether the disk has failed. A failed store accepts no more writes.
     pub fn failed(&self) -> bool {
         self.shared.has_failed()

@@ -41,6 +41,7 @@ pub async fn serve_reads(inner: &Inner, disk: &Arc<LocalDisk>, why: &str) -> Opt
     let _ = tokio::time::timeout(POLL_TIMEOUT, inner.replicas.leave_disk(disk.id())).await;
     disk.db.fail(why);
     disk.stop.cancel();
+    disk.store.stop_growing_ballast();
     inner.read_only.write().insert(disk.id(), disk.clone());
     inner.remove_disk(disk, FailureKind::Full.because(format!("it is full and serves only reads: {why}")));
     let trouble = wait_for_space(disk).await;
