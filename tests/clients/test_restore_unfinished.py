@@ -46,6 +46,7 @@ def test_chunks_that_were_written_or_have_arrived_are_reported_as_lost(small, si
     report = fsck(site)
     assert report["damaged"] == [f"s3://bucket/{key}" for key in ("deleted", "kept", "new")]
     assert report["awaited_chunks"] == 1
+    assert "written after the backup" in site.cairn("restore", *small.words, "--chunks", ok=False)
 
 
 @pytest.mark.full
@@ -166,6 +167,20 @@ def test_a_prune_keeps_the_awaited_backup_until_the_restore_ends(outdated, sites
 
 
 @pytest.mark.full
+def test_a_prune_keeps_the_backup_of_an_interrupted_restore_in_one_step(outdated, sites):
+    repository, name = outdated
+    site, [chunk] = sites(1), repository.files("chunks")
+    intact = chunk.read_bytes()
+    flip(chunk)
+    words = ["restore", *repository.words, *site.disks, "--backup", name]
+    site.offline(*words, ok=False)
+    chunk.write_bytes(intact)
+    assert prune(site, repository) == []
+    site.offline(*words)
+    assert prune(site, repository) == [name]
+
+
+@pytest.mark.full
 def test_a_backup_is_kept_until_each_of_its_restores_is_given_up(outdated, sites):
     repository, name = outdated
     running, gone = (start_without_chunks(sites(1), repository, "--backup", name) for _ in range(2))
@@ -197,7 +212,8 @@ def test_a_second_run_releases_the_hold_that_an_interrupted_one_has_left(outdate
 
 
 @pytest.mark.full
-def test_a_restore_with_read_only_keys_names_the_file_that_keeps_its_backup(outdated, sites):
+@pytest.mark.parametrize("may_list_locks", [True, False])
+def test_a_restore_with_read_only_keys_names_the_file_that_keeps_its_backup(outdated, sites, may_list_locks):
     repository, name = outdated
     store = sites(1).start()
     store.s3.create_bucket(Bucket="vault")
@@ -210,7 +226,9 @@ def test_a_restore_with_read_only_keys_names_the_file_that_keeps_its_backup(outd
         "Action": ["s3:GetObject", "s3:ListBucket"],
         "Resource": ["arn:aws:s3:::vault", "arn:aws:s3:::vault/*"],
     }
-    store.s3.put_bucket_policy(Bucket="vault", Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+    deny = allow | {"Effect": "Deny", "Action": "s3:ListBucket", "Condition": {"StringLike": {"s3:prefix": "locks*"}}}
+    statements = [allow] if may_list_locks else [allow, deny]
+    store.s3.put_bucket_policy(Bucket="vault", Policy=json.dumps({"Version": "2012-10-17", "Statement": statements}))
     words = ["s3://vault", "--s3-endpoint", store.process.url, *repository.words[1:]]
 
     def credentials(keys):

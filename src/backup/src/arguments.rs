@@ -63,7 +63,7 @@ pub(crate) enum Action {
     ///
     /// Also deletes the data of interrupted backups, and without options only that. A damaged backup does not count as
     /// complete; if all backups of a cluster are damaged, the --keep options keep them all. A backup is also kept
-    /// between `cairn restore --metadata-only` and the end of `cairn restore --chunks`.
+    /// while the restore of a cluster from it is unfinished.
     ///
     /// A prune does not run together with a backup, a verification or a restore: the later command fails. The lock of a
     /// killed command is removed by the next command on the same machine, or expires after ten minutes.

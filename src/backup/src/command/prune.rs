@@ -127,7 +127,7 @@ async fn remaining_holds(repository: &Repository, arguments: &Prune) -> Result<V
 
 fn explain_hold(Hold { cluster, .. }: &Hold) -> String {
     format!(
-        "cluster {cluster} awaits its chunks; finish that restore with `cairn restore --chunks`, or add \
+        "cluster {cluster} awaits its chunks; finish that restore with `cairn restore`, or add \
          `--abandon-restore {cluster}` if the cluster is gone"
     )
 }

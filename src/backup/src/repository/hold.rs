@@ -36,27 +36,33 @@ impl Hold {
 
 impl Repository {
     /// Keeps `backup` for the restore of `cluster`, until [`Self::release_holds`]. The caller must have a lock. Returns
-    /// whether the backup is held; if the repository is read-only, it warns instead.
+    /// whether the backup is held, which it is not if the repository is read-only.
     ///
     /// # Errors
     /// The repository fails, or `cluster` is not a cluster id.
     pub async fn hold_backup(&self, backup: &str, cluster: &str) -> Result<bool> {
         let hold = Hold::parse(&format!("{PREFIX}{backup}.{cluster}")).context("the cluster reports an invalid id")?;
-        if self.holds().await?.contains(&hold) {
-            return Ok(true);
-        }
         match self.medium.touch(&hold.object()).await {
             Ok(()) => self.medium.sync(LOCKS).await.map(|()| true),
-            Err(error) if is_unwritable(&error) => {
-                errln!(
-                    "warning: {self} is not writable, so a prune could delete backup {backup} before the restore ends; \
-                     suspend pruning, or create the empty file {self}/{}",
-                    hold.object()
-                );
-                Ok(false)
-            }
+            // The operator may have created it with other credentials. These may not even list the locks.
+            Err(error) if is_unwritable(&error) => Ok(self.holds().await.is_ok_and(|holds| holds.contains(&hold))),
             Err(error) => Err(error),
         }
+    }
+
+    /// Like [`Self::hold_backup`], and tells the operator how to hold the backup in a read-only repository.
+    ///
+    /// # Errors
+    /// As for [`Self::hold_backup`].
+    pub async fn hold_backup_or_warn(&self, backup: &str, cluster: &str) -> Result<bool> {
+        let is_held = self.hold_backup(backup, cluster).await?;
+        if !is_held {
+            errln!(
+                "warning: {self} is not writable, so a prune could delete backup {backup} before the restore ends; \
+                 suspend pruning, or create the empty file {self}/{LOCKS}/{PREFIX}{backup}.{cluster}"
+            );
+        }
+        Ok(is_held)
     }
 
     /// Removes the holds of `cluster`, if it has any.

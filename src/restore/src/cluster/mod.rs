@@ -46,7 +46,7 @@ pub(crate) async fn restore(repository: &Repository, arguments: &Restore, new: N
     blocking(move || directories::check_usable(&paths)).await?;
     let damage = Box::pin(Damage::find(repository, &index, Depth::Presence)).await?;
     if !arguments.allow_missing {
-        report_losses(repository, &index, &damage, false).await?;
+        report_losses(repository, &index, &damage, arguments).await?;
     }
 
     let (paths, plan) = (new.directories.clone(), plan(&index, arguments, &damage));
@@ -97,14 +97,23 @@ fn node_options(index: &Index, arguments: &Restore, new: &NewNode) -> Result<Nod
     Ok(options)
 }
 
-/// Names the data that cannot be restored, in a warning if that `is_allowed` and otherwise in an error. Returns the
+/// Names the data that cannot be restored, in a warning with `--allow-missing` and otherwise in an error. Returns the
 /// number of entries.
-async fn report_losses(repository: &Repository, index: &Index, damage: &Damage, is_allowed: bool) -> Result<u64> {
+async fn report_losses(repository: &Repository, index: &Index, damage: &Damage, arguments: &Restore) -> Result<u64> {
     let mut losses = Faults::default();
-    Box::pin(damage.name(repository, index, |loss| losses.add(&loss.to_string()))).await?;
+    let mut has_unlisted = false;
+    Box::pin(damage.name(repository, index, |loss| {
+        has_unlisted |= loss.bucket.is_none();
+        losses.add(&loss.to_string());
+    }))
+    .await?;
     let what = format!("objects of backup {} whose data is missing or damaged", index.name);
-    let list = "`cairn backup ls --damaged --read-data` lists them all.";
-    if is_allowed {
+    let mut list = "`cairn backup ls --damaged --read-data` lists them all.".to_owned();
+    if has_unlisted && arguments.chunks {
+        list += "\nA chunk without a listed object may belong to one that was written after the backup, so that no \
+                 repository has it. First run `cairn status` and `cairn fsck`, and bring back any disks that are down.";
+    }
+    if arguments.allow_missing {
         let advice = "Such objects are listed in the new cluster, but cannot be read. Delete them, or heal them from \
                       another repository with --damaged. Restore a lost bucket from another backup with --bucket.";
         losses.warn(&what, &format!("{list}\n{advice}"));
@@ -156,6 +165,13 @@ async fn fill(
     let (directories, loaded) = (directories.clone(), Stage::Loaded(summary.clone()));
     blocking(move || directories.mark(loaded)).await?;
 
+    // From here on, a repeat continues with the same cluster.
+    let cluster = client.map().cluster.to_string();
+    let is_held = match arguments.metadata_only {
+        true => repository.hold_backup_or_warn(&index.name, &cluster).await?,
+        false => repository.hold_backup(&index.name, &cluster).await?,
+    };
+
     summary.metadata_only = arguments.metadata_only;
     let (target, groups) = (Target::local(&client), Vec::from_iter(client.map().metadata_groups()));
     let mut needs_audit = false;
@@ -164,12 +180,9 @@ async fn fill(
         let totals = Box::pin(target.fill(&groups, (repository, index), workers, &mut damage)).await?;
         (summary.chunks, needs_audit) = (totals.complete, totals.needs_audit);
     }
-    summary.not_restored = report_losses(repository, index, &damage, arguments.allow_missing).await?;
+    summary.not_restored = report_losses(repository, index, &damage, arguments).await?;
     if !summary.metadata_only {
         target.end(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
-    }
-    if summary.metadata_only {
-        summary.is_backup_held = repository.hold_backup(&index.name, &client.map().cluster.to_string()).await?;
     }
     let (root, is_new) = secrets::root_credentials(node).await?;
     (summary.root_access_key, summary.is_root_new) = (root.access_key.clone(), is_new);
@@ -178,5 +191,19 @@ async fn fill(
         let paths = new.directories.clone();
         blocking(move || Ok(secret::save_root_credentials(&paths, &root)?)).await?;
     }
+    if summary.metadata_only {
+        summary.is_backup_held = is_held;
+    } else if is_held {
+        warn_if_still_held(repository.release_holds(&cluster).await, &cluster);
+    }
     Ok(summary)
+}
+
+fn warn_if_still_held(released: Result<()>, cluster: &str) {
+    if let Err(error) = released {
+        errln!(
+            "warning: {error:#}; if the repository still keeps a backup for this restore, run `cairn backup prune \
+             REPOSITORY --abandon-restore {cluster}`"
+        );
+    }
 }

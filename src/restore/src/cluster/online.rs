@@ -16,7 +16,7 @@ use cairn_storage::types::Form;
 use serde_json::json;
 
 use super::chunks::{Target, Totals};
-use super::report_losses;
+use super::{report_losses, warn_if_still_held};
 use crate::api;
 use crate::arguments::Restore;
 
@@ -36,7 +36,7 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
         );
     }
     // The first step may have used another repository, other credentials or an older release.
-    repository.hold_backup(&index.name, &status.cluster).await?;
+    repository.hold_backup_or_warn(&index.name, &status.cluster).await?;
     let groups = api::metadata_groups(endpoint, &status)?;
     ensure!(
         arguments.redundancy.is_none_or(|form| form.to_string() == status.redundancy)
@@ -51,9 +51,9 @@ pub async fn restore(repository: &Repository, arguments: &Restore) -> Result<()>
     let (workers, mut damage) = (arguments.workers(status.disks.len()), Damage::default());
     let Totals { complete, stored, bytes, needs_audit } =
         Box::pin(Target::Remote(endpoint).fill(&groups, (repository, &index), workers, &mut damage)).await?;
-    report_losses(repository, &index, &damage, arguments.allow_missing).await?;
+    report_losses(repository, &index, &damage, arguments).await?;
     let lost = Target::Remote(endpoint).end(&groups, damage.is_empty() && !needs_audit, !damage.is_empty()).await?;
-    warn_if_still_held(repository.release_holds(&status.cluster).await, &status);
+    warn_if_still_held(repository.release_holds(&status.cluster).await, &status.cluster);
     let report =
         json!({ "backup": backup, "chunks": complete, "restored": stored, "bytes": bytes, "lost_chunks": lost });
     show(endpoint, &report, || {
@@ -90,17 +90,7 @@ async fn release_hold(arguments: &Restore, status: &Status) {
     let release = async {
         Repository::open(&arguments.source, &arguments.repository).await?.release_holds(&status.cluster).await
     };
-    warn_if_still_held(Box::pin(release).await, status);
-}
-
-fn warn_if_still_held(released: Result<()>, status: &Status) {
-    if let Err(error) = released {
-        errln!(
-            "warning: {error:#}; if the repository still keeps a backup for this restore, run `cairn backup prune \
-             REPOSITORY --abandon-restore {}`",
-            status.cluster
-        );
-    }
+    warn_if_still_held(Box::pin(release).await, &status.cluster);
 }
 
 /// Returns the name of the backup that the cluster awaits. If there is none, releases the hold that an interrupted run
