@@ -35,14 +35,11 @@ pub async fn audit_if_due(view: Arc<View>) {
         return;
     }
     tracing::info!("checking that the chunks of the recovered metadata exist");
-    let unreadable = cairn_storage_repair::audit_all_references(&view.client).await;
-    if unreadable == 0 {
+    let chunks = cairn_storage_repair::audit_all_references(&view.client).await;
+    if chunks == 0 {
         tracing::info!("all chunks of the recovered metadata exist");
     } else {
-        tracing::error!(
-            chunks = unreadable,
-            "the recovered metadata needs chunks that were not found; run `cairn fsck`"
-        );
+        tracing::warn!(chunks, "queued chunks of the recovered metadata for repair; `cairn status` reports any loss");
         tokio::time::sleep(STATUS_OVERLAP).await;
     }
     view.inner.is_audit_due.store(false, Ordering::Release);

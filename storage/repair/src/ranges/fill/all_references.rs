@@ -12,7 +12,8 @@ use super::audit::Audit;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Queues the needed chunks that cannot be read for repair, so that the status counts them. Returns their number.
+/// Queues the needed chunks that may lack pieces for repair, so that the status counts them. Returns their number. Disks
+/// sweep independently, so any number of pieces can be left. Without placement by ranges, all chunks are queued.
 /// Retries until every metadata group has been checked.
 pub async fn audit_all_references(client: &Client) -> u64 {
     // The map that a node starts with may be a placeholder without groups.
@@ -22,7 +23,7 @@ pub async fn audit_all_references(client: &Client) -> u64 {
             _ => tokio::time::sleep(RETRY_PAUSE).await,
         }
     };
-    let mut unreadable = 0;
+    let mut queued_count = 0;
     for group in groups {
         let mut progress = Progress::default();
         loop {
@@ -33,16 +34,16 @@ pub async fn audit_all_references(client: &Client) -> u64 {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        unreadable += progress.unreadable;
+        queued_count += progress.queued_count;
     }
-    unreadable
+    queued_count
 }
 
 #[derive(Default)]
 struct Progress {
     /// The first byte of the hashes that are next. A retry repeats only those.
     prefix: u8,
-    unreadable: u64,
+    queued_count: u64,
 }
 
 /// Continues the audit of a group, and returns whether it is finished.
@@ -55,20 +56,20 @@ async fn audit_group(client: &Client, group: GroupId, progress: &mut Progress) -
         let Some(&[prefix, ..]) = next.first() else { return Ok(true) };
         let map = client.map();
         let mut audit = Audit::new(client, &map, group, vec![(0, with_prefix(prefix, 0)..=with_prefix(prefix, 0xff))]);
-        let mut unreadable = 0;
-        while let Some(page) = audit.next_unreadable(|_| false).await? {
+        let mut queued_count = 0;
+        while let Some(page) = audit.next_incomplete().await? {
             if page.is_empty() {
                 continue;
             }
             if may_need_down_disks(client, &map) {
                 return Ok(false);
             }
-            unreadable += page.len() as u64;
+            queued_count += page.len() as u64;
             let hashes = page.into_iter().map(|(_, hash)| hash).collect();
             let queued = client.submit(group, Command::QueueRepair { hashes, known: Vec::new() }).await;
             queued.map_err(failed)?.map_err(|rejection| failed(ServiceError::Refused(rejection.to_string())))?;
         }
-        progress.unreadable += unreadable;
+        progress.queued_count += queued_count;
         let Some(next) = prefix.checked_add(1) else { return Ok(true) };
         progress.prefix = next;
     }

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use cairn_storage_api::client::Client;
 use cairn_storage_api::client::restore::{AwaitedChunks, awaited_chunks};
 use cairn_storage_api::meta::queries;
-use cairn_storage_base::types::{ChunkId, ClusterMap, GroupId};
-use cairn_storage_erasure::locate::{Search, locate};
+use cairn_storage_base::types::{ChunkId, ClusterMap, DiskState, GroupId, Slot};
+use cairn_storage_erasure::locate::{Located, Search, locate};
 
 use super::FillError;
 
@@ -55,11 +55,27 @@ impl<'a> Audit<'a> {
         &mut self,
         may_return: impl Fn(usize) -> bool,
     ) -> Result<Option<Vec<(usize, Hash)>>, FillError> {
+        let Some(mut wanted) = self.next_page().await? else { return Ok(None) };
+        let is_unreadable = |_: &ChunkId, located: &Located| located.readable_forms().is_empty();
+        self.retain_located(&mut wanted, Search::Rows, is_unreadable).await;
+        self.omit_awaited(&mut wanted, may_return).await?;
+        // A conversion can hide a chunk from one lookup, and a stand-in disk from those in its rows.
+        self.retain_located(&mut wanted, Search::Everywhere, is_unreadable).await;
+        self.omit_unneeded(wanted).await.map(Some)
+    }
+
+    /// Like [`Self::next_unreadable`], but returns every chunk that is not known to be complete on the disks that are up.
+    pub async fn next_incomplete(&mut self) -> Result<Option<Vec<(usize, Hash)>>, FillError> {
+        let Some(mut wanted) = self.next_page().await? else { return Ok(None) };
+        self.retain_located(&mut wanted, Search::Rows, |chunk, located| !is_complete(self.map, chunk, located)).await;
+        self.omit_awaited(&mut wanted, |_| false).await?;
+        self.omit_unneeded(wanted).await.map(Some)
+    }
+
+    async fn next_page(&mut self) -> Result<Option<Vec<(usize, Hash)>>, FillError> {
         let Some((_, first)) = self.spans.last() else { return Ok(None) };
-        let group = self.group;
-        let failed = |error| FillError::Group(group, error);
         let query = queries::References { after: self.after.max(predecessor(*first.start())), limit: PAGE };
-        let hashes = self.client.read(group, query).await.map_err(failed)?;
+        let hashes = self.client.read(self.group, query).await.map_err(|error| FillError::Group(self.group, error))?;
         let Some(last) = hashes.last().copied() else { return Ok(None) };
         let mut wanted = Vec::new();
         for hash in hashes {
@@ -67,27 +83,54 @@ impl<'a> Audit<'a> {
             wanted.extend(self.spans.last().filter(|(_, span)| span.contains(&hash)).map(|(at, _)| (*at, hash)));
         }
         self.after = Some(last);
-        self.retain_unreadable(&mut wanted, Search::Rows).await;
-        let hashes = wanted.iter().map(|(_, hash)| *hash).collect();
-        match awaited_chunks(self.client, group, hashes).await.map_err(failed)? {
-            AwaitedChunks::Unknown => wanted.retain(|(at, _)| may_return(*at)),
-            awaited => wanted.retain(|(_, hash)| !awaited.contains(hash)),
-        }
-        // A conversion can hide a chunk from one lookup, and a stand-in disk from those in its rows.
-        self.retain_unreadable(&mut wanted, Search::Everywhere).await;
-        let needed = self.client.needed(group, wanted.iter().map(|(_, hash)| *hash).collect()).await.map_err(failed)?;
-        Ok(Some(wanted.into_iter().zip(needed).filter_map(|(chunk, is_needed)| is_needed.then_some(chunk)).collect()))
+        Ok(Some(wanted))
     }
 
-    async fn retain_unreadable(&self, wanted: &mut Vec<(usize, Hash)>, search: Search) {
+    async fn retain_located(
+        &self,
+        wanted: &mut Vec<(usize, Hash)>,
+        search: Search,
+        should_keep: impl Fn(&ChunkId, &Located) -> bool,
+    ) {
         let chunks: Vec<ChunkId> = wanted.iter().map(|(_, hash)| ChunkId { group: self.group, hash: *hash }).collect();
         let mut located = Vec::new();
         for batch in chunks.chunks((LOOKUPS_AT_A_TIME / self.map.disks.len().max(1)).max(1)) {
             located.extend(locate(self.client, self.map, batch, search).await);
         }
-        let mut located = located.into_iter();
-        wanted.retain(|_| located.next().is_none_or(|located| located.readable_forms().is_empty()));
+        let mut found = chunks.iter().zip(&located);
+        wanted.retain(|_| found.next().is_none_or(|(chunk, located)| should_keep(chunk, located)));
     }
+
+    async fn omit_awaited(
+        &self,
+        wanted: &mut Vec<(usize, Hash)>,
+        keep_if_unknown: impl Fn(usize) -> bool,
+    ) -> Result<(), FillError> {
+        let awaited = awaited_chunks(self.client, self.group, wanted.iter().map(|(_, hash)| *hash).collect()).await;
+        match awaited.map_err(|error| FillError::Group(self.group, error))? {
+            AwaitedChunks::Unknown => wanted.retain(|(at, _)| keep_if_unknown(*at)),
+            awaited => wanted.retain(|(_, hash)| !awaited.contains(hash)),
+        }
+        Ok(())
+    }
+
+    async fn omit_unneeded(&self, wanted: Vec<(usize, Hash)>) -> Result<Vec<(usize, Hash)>, FillError> {
+        let needed = self.client.needed(self.group, wanted.iter().map(|(_, hash)| *hash).collect()).await;
+        let needed = needed.map_err(|error| FillError::Group(self.group, error))?;
+        Ok(wanted.into_iter().zip(needed).filter_map(|(chunk, is_needed)| is_needed.then_some(chunk)).collect())
+    }
+}
+
+/// Whether the chunk is readable in a form of which no slot lacks its piece. Slots that are filling, or whose disks are
+/// gone or down, are exempt: the status accounts for those already.
+fn is_complete(map: &ClusterMap, chunk: &ChunkId, located: &Located) -> bool {
+    let is_removed = |disk| map.disk(disk).is_none_or(|entry| entry.state == DiskState::Removed);
+    let is_exempt = |slot: &Slot| slot.filling || located.unreachable.contains(&slot.disk) || is_removed(slot.disk);
+    located.readable_forms().into_iter().any(|form| {
+        let has_piece = |slot: &Slot| located.of(form).any(|(disk, _)| *disk == slot.disk);
+        let row = map.layout.table(form).map(|table| table.row_of(chunk));
+        row.is_some_and(|row| row.slots.iter().all(|slot| is_exempt(slot) || has_piece(slot)))
+    })
 }
 
 /// Returns the highest hash below `hash`, if there is one.

@@ -228,6 +228,19 @@ async fn a_restore_exempts_only_the_chunks_that_it_is_known_to_await_from_the_au
 }
 
 #[tokio::test]
+async fn a_chunk_is_incomplete_if_a_slot_that_is_filled_and_up_lacks_its_piece() {
+    let test = Test::new(row(&[1, 2, 3, 4], &[1], &[]), None);
+    test.world.cluster.down.lock().insert(disk_id(4));
+    let complete = test.copy(0, 8, &[2, 3]);
+    let mut expected = [test.copy(2, 8, &[2]).hash, test.copy(4, 8, &[]).hash];
+    expected.sort_unstable();
+    let client = test.world.client();
+    let map = client.map();
+    let mut audit = Audit::new(client, &map, complete.group, vec![(0, [0; 32]..=[0xff; 32])]);
+    assert_eq!(audit.next_incomplete().await.unwrap().unwrap(), expected.map(|hash| (0, hash)));
+}
+
+#[tokio::test]
 async fn a_row_whose_disks_have_returned_with_their_shards_does_not_wait_for_a_dead_leaver() {
     let scheme = Scheme::new(2, 2).unwrap();
     let test = Test::new(row(&[2, 3, 4], &[], &[]), Some((scheme, row(&[1, 2, 3, 4], &[1, 2, 3, 4], &[(5, 0)]))));
