@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use cairn_cli_common::endpoint::{self, CommandKind, ConnectOptions};
 use cairn_storage::text_file;
 use rustix::fs::{FlockOperation, Mode, OFlags};
@@ -99,7 +99,5 @@ async fn check(url: Option<&str>, connection: &ConnectOptions) -> Result<()> {
     let client =
         reqwest::Client::builder().no_proxy().tls_certs_only([]).tls_danger_accept_invalid_certs(true).build()?;
     let response = client.get(url).timeout(connection.timeout.map_or(TIMEOUT, Into::into)).send().await;
-    let status = response.context("cannot reach this container's server")?.status();
-    ensure!(status.is_success(), "{url} returned {status}");
-    Ok(())
+    endpoint::ensure_healthy(url, response.context("cannot reach this container's server")?).await
 }

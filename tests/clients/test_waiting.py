@@ -42,6 +42,7 @@ def test_the_first_node_of_a_cluster_waits_for_the_others_and_then_serves(tmp_pa
         began = time.monotonic()
         printed = run(BINARY, "status", "--endpoint", first.url, env=os.environ | VARIABLES, ok=False).stderr
         assert "waiting for other nodes" in printed and time.monotonic() - began < 5
+        assert "waiting for other nodes" in run(BINARY, "health", f"{first.url}/_cairn/health/ready", ok=False).stderr
         second.start()
         first.wait_until_ready()
 

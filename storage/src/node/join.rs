@@ -55,11 +55,10 @@ pub async fn introduce(
         }
     };
     let credentials = Credentials::new(&secret, options.certificates.as_ref())?;
-    let may_form = known.is_none() && options.bootstrap_expect.is_some();
-    observer(if may_form { StartStage::Forming } else { StartStage::Joining });
     match known {
         Some(cluster) => check_cluster(options, &credentials, cluster, own_address).await.map(|()| (alone, None)),
         None => {
+            observer(if options.bootstrap_expect.is_some() { StartStage::Forming } else { StartStage::Joining });
             let (founding, view) = found(options, &credentials, sockets).await?;
             if let Some(view) = view.as_ref().filter(|_| !options.metadata_directories.is_empty()) {
                 let remote = Remote::new(credentials, "joining", options.protocol);

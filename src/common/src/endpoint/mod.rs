@@ -18,6 +18,7 @@ use cairn_storage_base::x509::VERSION_1_ADVICE;
 use clap::Args;
 use futures::future::BoxFuture;
 use http::StatusCode;
+use http::header::CONTENT_TYPE;
 use reqwest::{Client, Url};
 use serde::de::DeserializeOwned;
 
@@ -30,6 +31,7 @@ use crate::alias::Keys;
 use crate::confirm::quoted;
 use crate::errln;
 use crate::terminal::print;
+use crate::terminal::printable;
 pub use cairn_gateway_remote::status_of;
 
 /// Timeout for connecting, including the TLS handshake.
@@ -291,8 +293,24 @@ pub async fn health(url: &str, connection: &ConnectOptions) -> Result<()> {
     let client = client(&url, connection)?;
     let response = client.get(url.clone()).timeout(within).send().await;
     let response = response.map_err(|error| explain_transport_error(error, url.as_str(), within))?;
-    ensure!(response.status().is_success(), "{url} returned {}", response.status());
-    Ok(())
+    ensure_healthy(url.as_str(), response).await
+}
+
+/// Checks the response to a health check.
+///
+/// # Errors
+/// It is not a success. The error quotes the beginning of a plain-text body, which has the reason.
+pub async fn ensure_healthy(url: &str, mut response: reqwest::Response) -> Result<()> {
+    const MAX_REASON_LEN: usize = 500;
+    let status = response.status();
+    if status.is_success() {
+        return Ok(());
+    }
+    let is_text = response.headers().get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/plain"));
+    let body = if is_text { response.chunk().await.ok().flatten().unwrap_or_default() } else { Bytes::new() };
+    let reason = String::from_utf8_lossy(&body[..body.len().min(MAX_REASON_LEN)]);
+    let reason: String = reason.lines().map(|line| format!(": {}", printable(line))).collect();
+    Err(anyhow!("{url} returned {status}{reason}"))
 }
 
 /// Parses an HTTP or HTTPS URL.
