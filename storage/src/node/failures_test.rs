@@ -61,6 +61,19 @@ async fn in_full_four_disks_are_formed_with_four_voters_and_recover_from_the_one
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_recovery_is_applied_once_even_if_a_group_stays_unavailable() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(options(dir.path(), 1)).await.unwrap();
+    let group = node.map().groups[1].clone();
+    node.view.inner.replicas.stop_replica(group.id, group.replicas[0].0).await;
+    let mut recovery = Some(Recovery::default());
+    let attempt =
+        tokio::time::timeout(Duration::from_secs(2), form::settle_once(&node.view, None, &mut recovery)).await;
+    assert!(!matches!(attempt, Ok(Ok(()))) && recovery.is_none());
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_full_recovery_is_left_to_the_node_that_has_the_most_complete_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut all: Vec<_> = (0..4).map(|node| for_two_failures(&dir.path().join(node.to_string()), 1)).collect();

@@ -137,8 +137,8 @@ fn weight(disk: &LocalDisk) -> u32 {
 pub async fn settle(view: Arc<View>, root: Option<RootCredentials>) {
     let mut warned = false;
     let directories = view.inner.options.directories.clone();
-    let recovery = runtime::spawn_blocking(move || Recovery::load(&directories)).await.ok().flatten();
-    while let Err(error) = settle_once(&view, root.as_ref(), recovery.as_ref()).await {
+    let mut recovery = runtime::spawn_blocking(move || Recovery::load(&directories)).await.ok().flatten();
+    while let Err(error) = settle_once(&view, root.as_ref(), &mut recovery).await {
         if !warned {
             tracing::warn!(%error, "the metadata groups are not responding yet; retrying");
             warned = true;
@@ -147,10 +147,12 @@ pub async fn settle(view: Arc<View>, root: Option<RootCredentials>) {
     }
 }
 
+/// One attempt of [`settle`]. Takes `recovery` once the cluster map has it, even if a later step fails: applied again, it
+/// would drop the voters that its groups have gained since, and with them their majority.
 pub async fn settle_once(
     view: &View,
     root: Option<&RootCredentials>,
-    recovery: Option<&Recovery>,
+    recovery: &mut Option<Recovery>,
 ) -> Result<(), SettleError> {
     // Do not use the local cluster map: it may be a version that `cairn recover` has discarded.
     let roots = refresh_map(view).await?;
@@ -172,7 +174,7 @@ pub async fn settle_once(
     if new != roots {
         control::replace_map(view, roots.epoch, new).await?;
     }
-    if recovery.is_some() {
+    if recovery.take().is_some() {
         wait_until_saved(view).await;
         let directories = view.inner.options.directories.clone();
         let _ = runtime::spawn_blocking(move || Recovery::forget(&directories)).await;

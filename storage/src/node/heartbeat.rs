@@ -226,7 +226,7 @@ pub async fn follow_map(view: Arc<View>) {
         }
         // After `cairn recover`, the cluster map may describe this node incorrectly, so update its entry.
         let now = view.inner.map().generation.stamp();
-        if now != generation && form::settle_once(&view, None, None).await.is_ok() {
+        if now != generation && form::settle_once(&view, None, &mut None).await.is_ok() {
             generation = now;
         }
         if view.inner.exchanges_changes() {
