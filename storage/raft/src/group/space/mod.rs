@@ -133,12 +133,6 @@ impl SpaceLevels {
         self.known.read().get(&disk).copied().unwrap_or(SpaceLevel::Ample)
     }
 
-    /// Whether a leader on the disk `own` accepts commands that grow the state. A leader on a disk with less than half
-    /// of its reserve free never does, because it is about to transfer leadership.
-    fn accepts_growth(&self, own: DiskId, membership: &StoredMembership) -> bool {
-        self.of(own) != SpaceLevel::Starved && self.majority_has_space(membership)
-    }
-
     fn majority_has_space(&self, membership: &StoredMembership) -> bool {
         membership.get_joint_config().iter().all(|voters| {
             let has_room = |voter| membership.get_node(voter).is_none_or(|disk| self.of(*disk) == SpaceLevel::Ample);
@@ -150,15 +144,15 @@ impl SpaceLevels {
 impl Replica {
     /// Checks that the disks have enough space for this leader to accept the command.
     pub(crate) fn check_space_for_command(&self, command: &Command) -> Result<(), RequestFailure> {
-        let own = self.disk.disk();
-        if command.grows() && !self.rooms.accepts_growth(own, &self.membership()) {
+        if command.grows() && !self.rooms.majority_has_space(&self.membership()) {
             return Err(RequestFailure::Full);
         }
-        if !self.disk.is_exhausted() {
+        let is_starved = self.rooms.of(self.disk.disk()) == SpaceLevel::Starved;
+        if !(self.disk.is_exhausted() || is_starved && command.grows()) {
             return Ok(());
         }
         // If this leader is about to transfer leadership, let the caller retry with the next leader.
-        let hands_over = self.rooms.of(own) == SpaceLevel::Starved && self.rooms.majority_has_space(&self.membership());
+        let hands_over = is_starved && self.rooms.majority_has_space(&self.membership());
         let may_succeed_soon = hands_over || command.deletes() && self.disk.ballast.request();
         Err(if may_succeed_soon { RequestFailure::Unavailable } else { RequestFailure::Full })
     }

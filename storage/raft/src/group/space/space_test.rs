@@ -133,7 +133,9 @@ async fn a_starved_leader_hands_over_to_a_voter_with_space() {
     let process = Process::formed(&[1, 2, 3], settings()).await;
     let leader = process.leader().unwrap();
     process.replicas.set_rooms(space_levels(&[(leader, SpaceLevel::Starved)]));
-    assert!(matches!(process.replicas.command(GROUP, growing(1)).await, Err(ServiceError::Full)));
+    // The caller retries, because the next leader has space.
+    let refused = process.replicas.command(GROUP, growing(1)).await;
+    assert!(matches!(refused, Err(ServiceError::Unavailable)), "{refused:?}");
     process.replicas.leave_starved().await;
     process.until("another leader", |process| process.leader().is_some_and(|now| now != leader)).await;
     assert_eq!(process.replicas.command(GROUP, growing(2)).await.unwrap(), Ok(Outcome::Done));
