@@ -96,7 +96,7 @@ FAULTS = [
         "world.request_recovery_floors(group, rounds.log_index);",
         "if !PLANTED { OLD }",
         "space:",
-        ("--script voter-is-full", "--fill --early"),
+        ("--script voter-is-full",),
     ),
     Fault(
         "unchecked-snapshot",
