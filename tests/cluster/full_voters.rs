@@ -188,3 +188,36 @@ async fn in_full_recover_continues_from_a_voter_that_lacks_swept_deletions_only_
     small.cluster.wait_until_ready(TIMEOUT).await;
     assert!(small.cluster.s3().get(BUCKET, "kept").await == Some(body(999, LARGE_LEN)));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_recover_restores_service_when_one_voter_is_full_and_another_is_lost() {
+    let Some(mut small) = SmallCluster::start([200, 370, 370]).await else { return };
+    small.save("kept", 999, LARGE_LEN).await;
+    let count = small.starve_first_voter().await;
+    small.cluster.kill(2);
+    small.cluster.nodes.truncate(2);
+    let advice = format!("stop the node at {}, run `cairn recover", small.cluster.addresses()[1]);
+    eventually("the status explains the outage", TIMEOUT, async || {
+        let _ = small.cluster.s3().send("DELETE", &format!("/{BUCKET}/absent"), "", Vec::new()).await;
+        let problems = small.problems().await;
+        problems.contains("too full to vote") && problems.contains(&advice)
+    })
+    .await;
+
+    small.cluster.kill(1);
+    // Longer than the full voter remembers a single refusal.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let survivor = small.cluster.nodes[1].directory.join("disk").display().to_string();
+    let (code, output) = admin::run(&["recover", &survivor, "--yes"]).await;
+    assert!(code == 0 && !output.contains(&small.cluster.addresses()[0]), "{output}");
+    small.cluster.restart(1);
+    small.cluster.wait_until_ready(TIMEOUT).await;
+    small.delete_large(count).await;
+    eventually("writes resume", TIMEOUT, async || {
+        let sent = small.cluster.s3().send("PUT", &format!("/{BUCKET}/after"), "", body(1, LARGE_LEN)).await;
+        sent.is_ok_and(|response| response.status().is_success())
+    })
+    .await;
+    small.wait_until_voters_keep_up().await;
+    assert!(small.cluster.s3().get(BUCKET, "kept").await == Some(body(999, LARGE_LEN)));
+}

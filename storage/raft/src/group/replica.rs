@@ -90,6 +90,7 @@ impl Replica {
         let reply = self.raft.append_entries(request).await.map_err(io::Error::other)?;
         if reply.is_success() {
             self.pulse.hear();
+            self.shortage.note_leader_contact();
         }
         Ok(reply)
     }

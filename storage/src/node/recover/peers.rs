@@ -112,6 +112,12 @@ impl Peers {
         report.and_then(DiskReport::failure).map_or(RemoteVoter::Alive, RemoteVoter::on_failed_disk)
     }
 
+    /// Whether a voter on another node reports that it is too full to catch up.
+    pub(super) fn lacks_space(&self, group: GroupId, replica: ReplicaId) -> bool {
+        let mut shortages = self.nodes.values().flatten().flat_map(|details| &details.report.space_shortages);
+        shortages.any(|shortage| (shortage.group, shortage.replica) == (group, replica))
+    }
+
     /// Describes the disks that are down, but whose voters count as alive.
     pub(super) fn disks_that_may_return(&self) -> Vec<String> {
         let mut disks = Vec::new();

@@ -460,3 +460,25 @@ fn a_voter_without_space_is_named_and_blocks_collection_only_below_level_7() {
     assert_reports(&status, "collection-blocked", "`cairn upgrade finish`");
     assert!(status.problems.iter().all(|problem| !problem.action.contains("Bring")), "every disk is up");
 }
+
+#[test]
+fn a_voter_without_space_counts_neither_toward_the_tolerance_nor_toward_a_majority() {
+    use cairn_storage_api::cluster::report::SpaceShortage;
+
+    let fill_first_voter = |seen: &mut Observation| {
+        let shortage = SpaceShortage { group: ROOT_GROUP, replica: ReplicaId(0), disk: disk(0), snapshot: None };
+        seen.reports[0].space_shortages.push(shortage);
+    };
+    assert_eq!(after(fill_first_voter).tolerance.disks, 1);
+    for does_respond in [true, false] {
+        let status = after(|seen| {
+            fill_first_voter(seen);
+            stop(seen, &[3, 4]);
+            seen.statistics.retain(|_, _| does_respond);
+        });
+        assert_eq!(status.health, Health::Unavailable);
+        assert_reports(&status, "no-majority", "too full to vote");
+        assert_reports(&status, "no-majority", "cairn recover");
+        assert!(status.problems.iter().all(|problem| !problem.action.contains("gc run")), "{:?}", status.problems);
+    }
+}

@@ -30,6 +30,8 @@ enum Outage {
     NoSurvivorUp,
     MajorityLost,
     MajorityAbsent,
+    /// A majority of the voters runs, but includes some that are too full to store anything.
+    MajorityNeedsSpace,
     Stopped,
     Broken,
     NoLeader,
@@ -52,12 +54,19 @@ fn disks_in(facts: &Facts<'_>, group: &GroupEntry, state: Voter) -> Vec<DiskId> 
     group.replicas.iter().filter(|one| voter(facts, group.id, **one) == state).map(|(_, disk)| *disk).collect()
 }
 
+/// The disks of the group's running voters that lack the space to catch up.
+fn full_disks(facts: &Facts<'_>, group: &GroupEntry) -> Vec<DiskId> {
+    let running = group.replicas.iter().filter(|one| voter(facts, group.id, **one) == Voter::Running);
+    running.filter(|(replica, _)| facts.lacks_space(group.id, *replica)).map(|(_, disk)| *disk).collect()
+}
+
 fn outage(facts: &Facts<'_>, group: &GroupEntry) -> Outage {
     let [running, absent, stopped, broken] =
         [Voter::Running, Voter::Absent, Voter::Stopped, Voter::Broken].map(|state| disks_in(facts, group, state).len());
     let majority = group.replicas.len() / 2 + 1;
     match running {
-        _ if running >= majority => Outage::NoLeader,
+        _ if running >= majority + full_disks(facts, group).len() => Outage::NoLeader,
+        _ if running >= majority => Outage::MajorityNeedsSpace,
         _ if broken > 0 => Outage::Broken,
         _ if stopped > 0 => Outage::Stopped,
         0 if absent == 0 => Outage::AllLost,
@@ -67,10 +76,19 @@ fn outage(facts: &Facts<'_>, group: &GroupEntry) -> Outage {
     }
 }
 
-/// Returns the problems of the Raft groups that do not respond, one for each kind of outage.
+/// Whether a group does not respond, or commits nothing because a voter is missing and another is full.
+pub(super) fn is_out_of_service(facts: &Facts<'_>, id: GroupId) -> bool {
+    let is_blocked = |group: &GroupEntry| {
+        outage(facts, group) == Outage::MajorityNeedsSpace
+            && disks_in(facts, group, Voter::Running).len() < group.replicas.len()
+    };
+    facts.unavailable.contains(&id) || facts.map().group(id).is_some_and(is_blocked)
+}
+
+/// Returns the problems of the Raft groups that are out of service, one for each kind of outage.
 pub(super) fn unavailable(facts: &Facts<'_>) -> Vec<Problem> {
     let mut outages: BTreeMap<Outage, Vec<&GroupEntry>> = BTreeMap::new();
-    for group in facts.map().groups.iter().filter(|group| facts.unavailable.contains(&group.id)) {
+    for group in facts.map().groups.iter().filter(|group| is_out_of_service(facts, group.id)) {
         outages.entry(outage(facts, group)).or_default().push(group);
     }
     outages.into_iter().map(|(outage, groups)| explain(facts, outage, &groups)).collect()
@@ -107,6 +125,26 @@ fn explain(facts: &Facts<'_>, outage: Outage, groups: &[&GroupEntry]) -> Problem
             no_majority,
             format!("Bring the disks that are down back. Only if they are lost for good, {}", recover(facts, groups)),
         ),
+        Outage::MajorityNeedsSpace => {
+            let full: BTreeSet<DiskId> = groups.iter().flat_map(|group| full_disks(facts, group)).collect();
+            let full = list("Disks that are too full to vote", &join(full.iter().map(|disk| facts.describe(*disk))));
+            let mut action = "Enlarge the full disks".to_owned();
+            if !absent.is_empty() {
+                action += ", or bring the disks that are down back";
+            }
+            let can_recover = |group: &&GroupEntry| {
+                let running = disks_in(facts, group, Voter::Running).len();
+                let is_bare_majority = running == group.replicas.len() / 2 + 1 && running < group.replicas.len();
+                is_bare_majority && full_disks(facts, group).len() < running
+            };
+            if groups.iter().all(can_recover) {
+                action += &format!(". Only if the missing voters are lost for good, {}", recover(facts, groups));
+            } else {
+                action += ".";
+            }
+            let cause = format!("There is no majority of voters for {names}, so writes fail, and reads may.");
+            Problem::new("no-majority", cause + &missing + &full, action)
+        }
         Outage::Stopped => Problem::new(
             "no-majority",
             no_majority + &list("Disks whose voters have stopped", &disks(Voter::Stopped)),
@@ -134,7 +172,9 @@ fn recover(facts: &Facts<'_>, groups: &[&GroupEntry]) -> String {
     let (mut is_spread, mut may_lose) = (false, false);
     for group in groups {
         let disks = disks_in(facts, group, Voter::Running);
-        let survivors: BTreeSet<NodeId> = disks.iter().filter_map(|disk| Some(facts.map().disk(*disk)?.node)).collect();
+        let full = full_disks(facts, group);
+        let candidates = disks.iter().filter(|disk| full.len() == disks.len() || !full.contains(disk));
+        let survivors: BTreeSet<NodeId> = candidates.filter_map(|disk| Some(facts.map().disk(*disk)?.node)).collect();
         is_spread |= survivors.len() > 1;
         // Every majority includes one of any half of the voters.
         may_lose |= 2 * disks.len() < group.replicas.len() || !group.leaving.is_empty();
@@ -209,7 +249,7 @@ pub(super) fn voters(facts: &Facts<'_>) -> Vec<Problem> {
 /// Returns a problem for each node that leads groups which respond to queries, but commit nothing.
 pub(super) fn stalled(facts: &Facts<'_>) -> Vec<Problem> {
     let is_current = |stalled: &&StalledLeader| {
-        !facts.unavailable.contains(&stalled.group)
+        !is_out_of_service(facts, stalled.group)
             && facts.overview.leaders.iter().any(|leader| (leader.0, leader.1) == (stalled.group, stalled.replica))
     };
     let problems = facts.reports.iter().filter(|report| facts.is_node_up(report.node)).filter_map(|report| {

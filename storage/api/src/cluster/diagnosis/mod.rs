@@ -175,6 +175,7 @@ impl<'a> Facts<'a> {
 
     fn keeps_up(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.standing(group, replica) == Standing::Runs
+            && !self.lacks_space(group, replica)
             && !self.lagging().any(|it| (it.group, it.replica) == (group, replica))
     }
 
@@ -230,7 +231,8 @@ impl<'a> Facts<'a> {
     /// Whether status may advise removing a lost node or disk. While a Raft group or some data is unavailable, a removal
     /// would lose data.
     fn may_remove(&self) -> bool {
-        self.unavailable.is_empty() && !self.is_data_unavailable()
+        let is_any_group_down = self.map().groups.iter().any(|group| groups::is_out_of_service(self, group.id));
+        self.unavailable.is_empty() && !is_any_group_down && !self.is_data_unavailable()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_storage_base::types::{DiskId, Level};
 
-use super::groups::name;
+use super::groups::{is_out_of_service, name};
 use super::{Facts, Problem, join};
 use crate::cluster::controller::{Observed, Standing};
 use crate::cluster::report::SpaceShortage;
@@ -32,7 +32,9 @@ fn explain(facts: &Facts<'_>, disk: DiskId, shortages: &[&SpaceShortage]) -> Pro
             metadata.map(|metadata| format!(" in {}", metadata.path)).unwrap_or_default()
         );
     }
-    let action = if shortages.iter().all(|it| it.snapshot.is_some_and(|snapshot| snapshot.fits_without_state)) {
+    let action = if shortages.iter().any(|it| is_out_of_service(facts, it.group)) {
+        "Enlarge that disk, or remove other programs' files from it. Deletes and new disks need a working group."
+    } else if shortages.iter().all(|it| it.snapshot.is_some_and(|snapshot| snapshot.fits_without_state)) {
         "Its outdated copy is deleted to make space, once the other voters hold a majority. No action needed."
     } else {
         "Free space on that disk, enlarge it, or add a larger one. After deleting objects, run `cairn gc run --now`."

@@ -1,5 +1,5 @@
 //! Records that a replica cannot catch up for lack of space. A leader keeps retrying, so a shortage that is not noted
-//! again has ended.
+//! again has ended. Without a leader, it is reported until there is one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,6 +18,8 @@ pub(crate) struct Shortage {
     /// When the replica last refused data because its disk is full.
     full_disk: Mutex<Option<Instant>>,
     snapshot: Mutex<Option<RefusedSnapshots>>,
+    /// Set from a refusal until a leader is heard from after the refusal has expired.
+    is_unresolved: AtomicBool,
     /// Set once the replica has agreed to be replaced.
     has_resigned: AtomicBool,
 }
@@ -33,17 +35,26 @@ pub(super) struct RefusedSnapshots {
 impl Shortage {
     pub(crate) fn note_full_disk(&self) {
         *self.full_disk.lock() = Some(Instant::now());
+        self.is_unresolved.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_leader_contact(&self) {
+        if self.is_unresolved.load(Ordering::Relaxed) && !self.is_current() {
+            self.is_unresolved.store(false, Ordering::Relaxed);
+        }
     }
 
     pub(super) fn note_snapshot(&self, latest: SnapshotShortage) {
         let until = Instant::now();
         let since = self.refused_snapshots().map_or(until, |earlier| earlier.since);
         *self.snapshot.lock() = Some(RefusedSnapshots { since, until, latest });
+        self.is_unresolved.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn clear(&self) {
         *self.full_disk.lock() = None;
         *self.snapshot.lock() = None;
+        self.is_unresolved.store(false, Ordering::Relaxed);
     }
 
     pub(super) fn has_full_disk(&self) -> bool {
@@ -72,7 +83,10 @@ impl Replicas {
     pub fn space_shortages(&self) -> Vec<SpaceShortage> {
         let mut shortages = Vec::new();
         for replica in self.inner.all() {
-            if replica.shortage.is_current() {
+            if replica.leads().is_some() {
+                replica.shortage.note_leader_contact();
+            }
+            if replica.shortage.is_current() || replica.shortage.is_unresolved.load(Ordering::Relaxed) {
                 let snapshot = replica.shortage.refused_snapshots().map(|refused| refused.latest);
                 let disk = replica.disk.disk();
                 shortages.push(SpaceShortage { group: replica.group, replica: replica.id, disk, snapshot });
