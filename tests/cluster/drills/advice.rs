@@ -21,10 +21,11 @@ pub async fn follow(site: &mut Site, status: &Value) -> bool {
         let command = action.split('`').nth(1).and_then(|command| command.strip_prefix("cairn "));
         let command: Vec<&str> = command.unwrap_or_default().split(' ').collect();
         wants_disk |= action.starts_with("Add a disk.") || action.starts_with("Add a node");
+        let wants_space = action.to_lowercase().contains("free space on") || problem["kind"] == "disk-full";
         for number in named {
             match (site.members[number].state, &command[..]) {
                 (State::Stopped, _) if action.starts_with("Start it") => site.restart(number),
-                (State::Running, _) if action.contains("free space on") => site.members[number].free_space(),
+                (State::Running, _) if wants_space => site.members[number].free_space(),
                 (State::Destroyed, [_, "remove", _, "--force"]) | (State::Running, [_, "remove", _]) => {
                     match site.cluster.command(&command).await {
                         Ok(_) => site.stop(number, State::Removed),
