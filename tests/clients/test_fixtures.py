@@ -1,15 +1,16 @@
 """Data that was written at each cluster level opens whole, before and after `cairn upgrade finish`."""
 
 import json
+import os
 import pathlib
 import shutil
 import tarfile
 
 import pytest
 from botocore.exceptions import ClientError
-from conftest import Keys
+from conftest import BINARY, Keys
 from data_fixture import CODED_LEN, FIRST_PART, LEVELS, RETAIN_UNTIL, SHARED, SSE_C, Store, body, text
-from tools import eventually
+from tools import eventually, run
 
 FIXTURES = pathlib.Path(__file__).parent.parent / "fixtures"
 
@@ -241,14 +242,18 @@ def test_the_unfinished_work_of_level_4_continues(unpacked):
     assert refusal(s3.list_objects_v2, Bucket="unfinished") == "NoSuchBucket"
 
 
-def test_the_unfinished_restore_of_level_6_continues(tmp_path):
-    with tarfile.open(FIXTURES / "level-6.tar.gz") as tar:
+@pytest.mark.parametrize("level", [6, *(pytest.param(level, marks=pytest.mark.full) for level in LEVELS if level > 6)])
+def test_the_unfinished_restore_in_a_fixture_continues(tmp_path, level):
+    with tarfile.open(FIXTURES / f"level-{level}.tar.gz") as tar:
         tar.extractall(tmp_path, [member for member in tar if not member.name.startswith("disk")])
-    store = Store(tmp_path / "restoring", 6)
+    store = Store(tmp_path / "restoring", level)
     try:
-        assert "cairn restore REPOSITORY --chunks" in store.cairn("fsck", ok=False)
+        checked = run(BINARY, "fsck", "--endpoint", store.process.url, env=os.environ | store.environment, ok=False)
+        report = checked.stdout + checked.stderr
+        assert "cairn restore REPOSITORY --chunks" in report
+        assert ("chunks are awaited" in report) == (level >= 7)
         store.cairn("restore", tmp_path / "backup", "--chunks")
-        check(store, json.loads((tmp_path / "ids.json").read_text()), 6)
+        check(store, json.loads((tmp_path / "ids.json").read_text()), level)
     finally:
         store.process.kill()
 
