@@ -15,7 +15,9 @@ use cairn_gateway::events::Events;
 use cairn_gateway::gateway::Gateway;
 use cairn_gateway::replication::{self, Link, Sender};
 use cairn_gateway::server::tls::Tls;
-use cairn_gateway::server::{ConnectionOptions, Hooks, Limits, Ports, Startup, StartupOptions, serve_during_startup};
+use cairn_gateway::server::{
+    ConnectionOptions, Hooks, Limits, Ports, StartupHandle, StartupOptions, serve_during_startup,
+};
 use cairn_gateway::sse::NamedKeys;
 use cairn_storage::client::{Client, remote};
 use cairn_storage::cluster::Credentials;
@@ -61,7 +63,7 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What clients are told during the stages of startup that are not the node's; see [`Startup`].
+/// The reasons that clients get during the stages of startup that are not the node's; see [`StartupHandle`].
 const LOADING_KEYS: &str = "It is waiting for its master keys.";
 const DERIVING_KEYS: &str = "It is deriving its internal certificates.";
 const CONNECTING: &str = "It is waiting for a storage node at the --join addresses. Its log has the errors.";
@@ -202,7 +204,7 @@ fn start_serving(
     settings: &Settings,
     tls: Option<Arc<Tls>>,
     stop: BoxFuture<'static, ()>,
-) -> (Startup, JoinHandle<()>) {
+) -> (StartupHandle, JoinHandle<()>) {
     let mut options = StartupOptions::new(limits(settings), connection_options(settings));
     options.tls = tls;
     options.domains.clone_from(&settings.domains);
@@ -212,7 +214,7 @@ fn start_serving(
     (startup, tasks::S3_LISTENER.spawn(serving))
 }
 
-fn stage_observer(startup: Startup) -> StageObserver {
+fn stage_observer(startup: StartupHandle) -> StageObserver {
     Arc::new(move |stage| match stage.is_wait() {
         true => startup.report_wait(stage.description()),
         false => startup.report_work(stage.description()),

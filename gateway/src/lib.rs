@@ -224,7 +224,7 @@ pub mod server {
     pub use cairn_gateway_server::header_case::HeaderCase;
     pub use cairn_gateway_server::options::{ConnectionOptions, Hooks, Limits, StartupOptions};
     pub use cairn_gateway_server::server::{
-        LATENCY_BUCKETS, Ports, Startup, serve, serve_during_startup, serve_with_idle_timeout, serve_with_options,
+        LATENCY_BUCKETS, Ports, StartupHandle, serve, serve_during_startup, serve_with_idle_timeout, serve_with_options,
     };
     pub use cairn_gateway_server::tls;
 }

@@ -237,6 +237,7 @@ def test_a_full_disk_with_a_metadata_directory_starts_and_serves_reads_and_delet
     node.s3.put_object(Bucket="bucket", Key="more", Body=bytes(70_000))
 
 
+@pytest.mark.full
 def test_a_metadata_volume_that_is_read_only_at_the_start_is_blamed_instead_of_the_disk(mount, new_node):
     node, volume = new_node(1), mount("256m")
     node.start("--metadata-dir", volume)

@@ -58,6 +58,7 @@ def test_a_process_whose_cluster_does_not_respond_says_so_and_can_be_stopped(tmp
         server.stop()
 
 
+@pytest.mark.full
 @pytest.mark.filterwarnings("ignore::urllib3.exceptions.InsecureRequestWarning")
 def test_a_new_node_responds_over_tls_before_it_has_its_own_certificate(tmp_path):
     with servers(tmp_path, 1, 1) as [first, _]:

@@ -171,7 +171,7 @@ async fn a_disk_whose_database_failed_for_lack_of_space_serves_reads_until_it_is
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_disk_is_reopened_if_its_unflushed_writes_need_a_part_of_the_ballast() {
+async fn in_full_a_failed_disk_is_reopened_if_its_unflushed_writes_need_a_part_of_the_ballast() {
     let Some(rig) = Rig::start(1).await else { return };
     // With their log entries, these take about 6 MiB. The ballast has 8 MiB, and grows until 4 MiB are free.
     for number in 0..180 {
@@ -225,7 +225,7 @@ async fn a_start_keeps_the_ballast_while_the_disk_is_being_filled_and_uses_it_af
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deletes_work_on_a_full_disk_whose_reserve_was_set_too_low() {
+async fn in_full_deletes_work_on_a_full_disk_whose_reserve_was_set_too_low() {
     let Some(rig) = Rig::start_with(1, &["--reserve", "2MiB"]).await else { return };
     let filler = rig.keep_filling();
     eventually("the disk is exhausted", TIMEOUT, async || rig.server.has_logged("refuses all writes")).await;

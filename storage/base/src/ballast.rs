@@ -29,7 +29,7 @@ const MAX_LEN: u64 = 64 << 20;
 /// The most random bytes that one call writes, so that a slow disk delays neither a start nor a measurement for long.
 const MAX_WRITE_LEN: u64 = 8 << 20;
 const WRITE_BUFFER_LEN: usize = 256 << 10;
-/// The fewest bytes that a [`Trial`] releases, so that a program which writes large blocks can take them.
+/// The fewest bytes that a [`ReleaseTrial`] releases, so that a program which writes large blocks can take them.
 const MIN_TRIAL_LEN: u64 = 1 << 20;
 /// Fewer bytes than opening any database writes.
 const MIN_OPENING_LEN: u64 = 64 << 10;
@@ -87,13 +87,13 @@ impl Ballast {
 
 /// A test of whether space that the ballast releases stays free, or is taken by another program.
 #[derive(Debug)]
-pub struct Trial {
+pub struct ReleaseTrial {
     path: PathBuf,
     kept: u64,
     released: u64,
 }
 
-impl Trial {
+impl ReleaseTrial {
     /// Releases a small part of the ballast in `directory`, unless less than `keep_bytes` would remain. Blocks the thread.
     pub fn begin(directory: &Path, reserve: u64, keep_bytes: u64) -> Option<Self> {
         let path = directory.join(FILE);
@@ -296,8 +296,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         Ballast::new(path, RESERVE).keep(RESERVE + LEN);
-        assert!(Trial::begin(path, RESERVE, LEN).is_none());
-        let trial = Trial::begin(path, RESERVE, LEN / 4).unwrap();
+        assert!(ReleaseTrial::begin(path, RESERVE, LEN).is_none());
+        let trial = ReleaseTrial::begin(path, RESERVE, LEN / 4).unwrap();
         assert_eq!(left_for_opening(path), LEN - MIN_TRIAL_LEN);
         assert!(trial.finish());
         assert_eq!(left_for_opening(path), LEN);

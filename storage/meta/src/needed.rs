@@ -25,14 +25,14 @@ pub(crate) fn needed(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Answer, Met
     Ok(Answer::Referenced(examine(view, hashes)?.is_needed))
 }
 
-pub(crate) struct Examined {
+pub(crate) struct ChunkNeeds {
     /// For each chunk, whether an object or an upload needs it.
     pub is_needed: Vec<bool>,
     /// Whether a budget ran out, so that further chunks may count as needed.
     pub is_partial: bool,
 }
 
-pub(crate) fn examine(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Examined, MetaError> {
+pub(crate) fn examine(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<ChunkNeeds, MetaError> {
     // The holder count of each referring manifest that has any holders.
     let mut holders: HashMap<ManifestId, u64> = HashMap::new();
     let mut referrers = Vec::with_capacity(hashes.len());
@@ -56,7 +56,7 @@ pub(crate) fn examine(view: &View<'_>, hashes: &[[u8; 32]]) -> Result<Examined, 
     let is_needed = |(manifests, has_more): (Vec<ManifestId>, bool)| {
         has_more || manifests.iter().any(|id| holders.contains_key(id))
     };
-    Ok(Examined { is_needed: referrers.into_iter().map(is_needed).collect(), is_partial })
+    Ok(ChunkNeeds { is_needed: referrers.into_iter().map(is_needed).collect(), is_partial })
 }
 
 /// Subtracts from `holders` the references held by deleted multipart objects, whose manifests reference those of their

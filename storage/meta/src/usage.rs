@@ -7,7 +7,7 @@ use cairn_storage_api::meta::usage::{Measured, SpaceUsage};
 use cairn_storage_base::types::{ManifestId, UnixMillis};
 
 use crate::error::MetaError;
-use crate::needed::{self, Examined};
+use crate::needed::{self, ChunkNeeds};
 use crate::overlay::Read;
 use crate::schema::{Cf, KeyRange, sealed_id, timed};
 use crate::stored::history::History;
@@ -55,7 +55,7 @@ fn measure_garbage(view: &View<'_>, queue: &KeyRange) -> Result<Measured, MetaEr
         contents.add(view, ManifestId(id))
     })?;
     let hashes: Vec<[u8; 32]> = contents.chunk_lens.keys().copied().collect();
-    let Examined { is_needed, is_partial } = needed::examine(view, &hashes)?;
+    let ChunkNeeds { is_needed, is_partial } = needed::examine(view, &hashes)?;
     let freed = contents.chunk_lens.values().zip(is_needed).filter(|(_, is_needed)| !is_needed);
     let bytes = freed.map(|(len, _)| u64::from(*len)).fold(contents.inline_bytes, u64::saturating_add);
     Ok(Measured { bytes, is_partial: is_partial || has_more || contents.is_partial })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// What a starting node is doing.
+/// The current step of a starting node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartStage {

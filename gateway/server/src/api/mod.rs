@@ -67,7 +67,7 @@ fn select(port: Port, settings: &Settings, host: &str, head: &request::Parts) ->
     Ok((api, target))
 }
 
-/// What a process without a gateway must know about a request to respond to it.
+/// The kind of a request, as far as a process without a gateway must know it to respond.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StartupRequest {
     Live,

@@ -30,7 +30,7 @@ use tokio::time::{Instant, timeout};
 use self::lifetime::Lifetime;
 use self::slots::{Slot, Slots};
 use self::startup::PortHandler;
-pub use self::startup::Startup;
+pub use self::startup::StartupHandle;
 use self::stream::{Active, ConnectionState, ErrorRenderer, Phase, Stream};
 use crate::accept::{OverflowTasks, accept_freeing};
 use crate::api::s3::Dropped;
@@ -102,19 +102,19 @@ pub fn serve_with_options(
     })
 }
 
-/// Like [`serve_with_options`], for a process that has no gateway yet. Until [`Startup::finish`] supplies one, the server
+/// Like [`serve_with_options`], for a process that has no gateway yet. Until [`StartupHandle::finish`] supplies one, the server
 /// responds to health checks, and tells other clients why it is not ready. Must be called within a Tokio runtime.
 #[inline(never)]
 pub fn serve_during_startup(
     ports: Ports,
     options: StartupOptions,
     shutdown: BoxFuture<'_, ()>,
-) -> (Startup, BoxFuture<'_, ()>) {
+) -> (StartupHandle, BoxFuture<'_, ()>) {
     let Ports { s3, console } = &ports;
     let s3_port = console.as_ref().map_or(Port::Both, |listener| Port::S3(listener.local_addr().ok()));
     let console_port = console.as_ref().map(|_| Port::Console(s3.local_addr().map_or(0, |address| address.port())));
     let StartupOptions { limits, connection, .. } = options;
-    let startup = Startup::new(s3_port, console_port, options);
+    let startup = StartupHandle::new(s3_port, console_port, options);
     let shared = Shared {
         handler: PortHandler { startup: startup.clone(), is_console: false },
         limits,

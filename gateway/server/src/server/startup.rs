@@ -39,7 +39,7 @@ const BLOCKED_HOLD_TIME: Duration = Duration::from_secs(1);
 
 /// The handle through which a starting process tells its server what it is doing. Cheap to clone.
 #[derive(Clone)]
-pub struct Startup(Arc<State>);
+pub struct StartupHandle(Arc<State>);
 
 struct State {
     s3_port: Port,
@@ -85,7 +85,7 @@ impl Certificates {
     }
 }
 
-impl Startup {
+impl StartupHandle {
     pub(super) fn new(s3_port: Port, console_port: Option<Port>, options: StartupOptions) -> Self {
         let StartupOptions { tls, domains, website_domains, console, .. } = options;
         let max_hold_until = Instant::now() + MAX_HOLD_TIME;
@@ -180,7 +180,7 @@ impl Startup {
 /// The request handler of one port. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct PortHandler {
-    pub startup: Startup,
+    pub startup: StartupHandle,
     pub is_console: bool,
 }
 

@@ -10,7 +10,7 @@ const REASON: &str = "It waits for a test.";
 fn starting() -> PortHandler {
     let mut options = StartupOptions::new(Limits::default(), ConnectionOptions::new(Duration::MAX));
     options.website_domains = vec!["web.test".to_owned()];
-    PortHandler { startup: Startup::new(Port::Both, None, options), is_console: false }
+    PortHandler { startup: StartupHandle::new(Port::Both, None, options), is_console: false }
 }
 
 /// Sends a request such as `GET host/path`, and returns the response's status, headers and body as text.

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::locked;
 use crate::arguments::Prune;
-use crate::repository::{Depth, Hold, Index, Lock, Purpose, Report, Repository, Swept, explain_unreadable};
+use crate::repository::{Depth, Index, Lock, Purpose, Report, Repository, RestoreHold, Swept, explain_unreadable};
 use crate::retention::{Condition, Retention, Tally};
 
 pub(super) async fn run(arguments: &Prune) -> Result<()> {
@@ -110,7 +110,7 @@ async fn plan(repository: &Repository, arguments: &Prune) -> Result<(Vec<Index>,
 }
 
 /// Returns the holds that the operator does not give up. Fails if one of them is on a backup that `--backup` names.
-async fn remaining_holds(repository: &Repository, arguments: &Prune) -> Result<Vec<Hold>> {
+async fn remaining_holds(repository: &Repository, arguments: &Prune) -> Result<Vec<RestoreHold>> {
     let mut holds = repository.holds().await?;
     for cluster in &arguments.abandon_restore {
         ensure!(
@@ -125,7 +125,7 @@ async fn remaining_holds(repository: &Repository, arguments: &Prune) -> Result<V
     Ok(holds)
 }
 
-fn explain_hold(Hold { cluster, .. }: &Hold) -> String {
+fn explain_hold(RestoreHold { cluster, .. }: &RestoreHold) -> String {
     format!(
         "cluster {cluster} awaits its chunks; finish that restore with `cairn restore`, or add \
          `--abandon-restore {cluster}` if the cluster is gone"

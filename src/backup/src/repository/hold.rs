@@ -15,13 +15,13 @@ use super::medium::is_unwritable;
 const PREFIX: &str = "awaited.";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Hold {
+pub(crate) struct RestoreHold {
     pub backup: String,
     /// The id of the restored cluster.
     pub cluster: String,
 }
 
-impl Hold {
+impl RestoreHold {
     fn parse(name: &str) -> Option<Self> {
         let (backup, cluster) = name.strip_prefix(PREFIX)?.split_once('.')?;
         let is_cluster_id = !cluster.is_empty() && cluster.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -41,7 +41,8 @@ impl Repository {
     /// # Errors
     /// The repository fails, or `cluster` is not a cluster id.
     pub async fn hold_backup(&self, backup: &str, cluster: &str) -> Result<bool> {
-        let hold = Hold::parse(&format!("{PREFIX}{backup}.{cluster}")).context("the cluster reports an invalid id")?;
+        let hold =
+            RestoreHold::parse(&format!("{PREFIX}{backup}.{cluster}")).context("the cluster reports an invalid id")?;
         match self.medium.touch(&hold.object()).await {
             Ok(()) => self.medium.sync(LOCKS).await.map(|()| true),
             // The operator may have created it with other credentials. These may not even list the locks.
@@ -76,9 +77,9 @@ impl Repository {
         Ok(())
     }
 
-    pub(crate) async fn holds(&self) -> Result<Vec<Hold>> {
+    pub(crate) async fn holds(&self) -> Result<Vec<RestoreHold>> {
         let names: Vec<String> = self.medium.list(LOCKS).map_ok(|entry| entry.name).try_collect().await?;
-        let mut holds: Vec<Hold> = names.iter().filter_map(|name| Hold::parse(name)).collect();
+        let mut holds: Vec<RestoreHold> = names.iter().filter_map(|name| RestoreHold::parse(name)).collect();
         holds.sort();
         Ok(holds)
     }

@@ -56,7 +56,7 @@ use serde::Serialize;
 pub use self::check::{Depth, Report};
 pub(crate) use self::chunks::{Needed, NeededChunk};
 use self::header::Header;
-pub(crate) use self::hold::Hold;
+pub(crate) use self::hold::RestoreHold;
 pub use self::index::{GroupIndex, Index};
 pub(crate) use self::index::{KeyBytes, format_time};
 use self::keys::Keys;

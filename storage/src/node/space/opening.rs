@@ -1,7 +1,7 @@
 //! Keeps a full disk closed while another program is still filling it.
 //!
 //! Opening a full disk deletes its ballast. If another program takes that space, the disk neither opens nor has a
-//! ballast for a later attempt. So a [`ballast::Trial`] first risks a small part. A failed trial loses that part, so
+//! ballast for a later attempt. So a [`ballast::ReleaseTrial`] first risks a small part. A failed trial loses that part, so
 //! the pauses between trials double, and only the first may draw on the last quarter of the ballast.
 
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_base::backoff::Backoff;
-use cairn_storage_base::ballast::{self, Trial};
+use cairn_storage_base::ballast::{self, ReleaseTrial};
 use cairn_storage_base::runtime;
 use cairn_storage_net::cluster::directory;
 use cairn_storage_net::cluster::identity::{self, Found};
@@ -55,7 +55,8 @@ impl SpaceGate {
     }
 
     async fn short_volumes(&self) -> Result<Vec<ShortVolume>, DiskFailure> {
-        let (path, rule) = (self.path.clone(), self.reserve);
+        let path = self.path.clone();
+        let rule = self.reserve;
         blocking(move || {
             let metadata = MetadataDir::locate(&path).ok().filter(MetadataDir::is_separate);
             let metadata = metadata.and_then(|metadata| ShortVolume::measure(metadata.path(), metadata.reserve(rule)));
@@ -85,7 +86,7 @@ impl SpaceGate {
             return Ok(false);
         }
         let keep_bytes = self.last_failure.map_or(0, |_| ballast::space_to_reopen(reserve));
-        let Some(trial) = blocking(move || Trial::begin(&directory, reserve, keep_bytes)).await? else {
+        let Some(trial) = blocking(move || ReleaseTrial::begin(&directory, reserve, keep_bytes)).await? else {
             return Ok(false);
         };
         sleep(TRIAL_TIME).await;
