@@ -237,7 +237,12 @@ fn grow(path: &Path, len: u64, preallocate: fn(&File, u64) -> io::Result<()>) ->
 }
 
 fn preallocate(file: &File, len: u64) -> io::Result<()> {
-    Ok(rustix::fs::fallocate(file, FallocateFlags::empty(), 0, len)?)
+    // XFS needs free space for the whole range, even for its allocated part.
+    let held = file.metadata()?.len();
+    if len > held {
+        rustix::fs::fallocate(file, FallocateFlags::empty(), held, len - held)?;
+    }
+    Ok(())
 }
 
 fn is_sparse(file: &fs::Metadata) -> bool {
