@@ -102,8 +102,9 @@ pub fn serve_with_options(
     })
 }
 
-/// Like [`serve_with_options`], for a process that has no gateway yet. Until [`StartupHandle::finish`] supplies one, the server
-/// responds to health checks, and tells other clients why it is not ready. Must be called within a Tokio runtime.
+/// Like [`serve_with_options`], for a process that has no gateway yet. Until [`StartupHandle::finish`] supplies one,
+/// the server responds to health checks, and tells other clients why it is not ready. Must be called within a Tokio
+/// runtime.
 #[inline(never)]
 pub fn serve_during_startup(
     ports: Ports,

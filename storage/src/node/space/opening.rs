@@ -1,8 +1,8 @@
 //! Keeps a full disk closed while another program is still filling it.
 //!
 //! Opening a full disk deletes its ballast. If another program takes that space, the disk neither opens nor has a
-//! ballast for a later attempt. So a [`ballast::ReleaseTrial`] first risks a small part. A failed trial loses that part, so
-//! the pauses between trials double, and only the first may draw on the last quarter of the ballast.
+//! ballast for a later attempt. So a [`ballast::ReleaseTrial`] first risks a small part. A failed trial loses that
+//! part, so the pauses between trials double, and only the first may draw on the last quarter of the ballast.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

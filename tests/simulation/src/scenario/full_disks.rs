@@ -218,7 +218,11 @@ pub async fn snapshot_does_not_fit(cluster: &'static Cluster) {
     filler.check_voters_catch_up().await;
     let received = count("cairn_raft_snapshot_received_bytes_total") - received_before;
     assert!((4 * MIB..7 * MIB).contains(&received), "{received} bytes of snapshots were sent");
-    assert_eq!(count("cairn_raft_resignations_total"), 1);
+    // A simulated database does not fail when its disk overflows.
+    let resignations = count("cairn_raft_resignations_total");
+    if resignations != 1 {
+        fail!("space: a snapshot that does not fit beside the voter's state has led to {resignations} resignations");
+    }
     filler.delete(&filler.inline_keys).await;
     filler.finish();
 }
