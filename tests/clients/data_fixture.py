@@ -229,7 +229,9 @@ def fill_rounds(store):
         for key in ("held", "freed"):
             s3.delete_object(Bucket="collected", Key=key)
         report = json.loads(store.cairn("gc", "run", "--now", "--yes", "--json"))
-    assert report["freed_bytes"] > 0 and report["remaining"]["bytes"] > 0, report
+    # The identical chunks of `held` count once, so its garbage is less than its length.
+    held_bytes = report["deleted"]["bytes"] - 20_000
+    assert report["freed_bytes"] > 0 and report["remaining"]["bytes"] == held_bytes > 0, report
 
 
 def fill_shared_copies(store):
