@@ -74,7 +74,7 @@ def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Site]:
         yield Site(server, stack, tls=getattr(request, "param", "http") == "https")
 
 
-@with_and_without_tls
+@pytest.mark.parametrize("site", [pytest.param("http", marks=pytest.mark.full), "https"], indirect=True)
 def test_shutdown_waits_only_for_clients_that_make_progress(site: Site) -> None:
     console, content = free_port(), os.urandom(12 << 20)
     site.start(f"--console-address=127.0.0.1:{console}")

@@ -98,7 +98,9 @@ def test_a_gateway_caches_chunks_by_default_and_reports_their_memory(gateway, bu
     assert metric(port, "cairn_memory_unaccounted_bytes") > 0
 
 
-@pytest.mark.parametrize("flags", [(), ("--body-pool", "48MiB")], ids=["borrowed", "explicit"])
+@pytest.mark.parametrize(
+    "flags", [(), pytest.param(("--body-pool", "48MiB"), marks=pytest.mark.full)], ids=["borrowed", "explicit"]
+)
 def test_uploads_take_the_memory_of_the_cache_before_their_chunks_end_early(gateway, bucket, flags):
     port, body = free_port(), os.urandom(8 << 20)
     service = gateway("--memory", "384MiB", "--recent-chunks", "120MiB", "--metrics", f"127.0.0.1:{port}", *flags)

@@ -187,7 +187,7 @@ async fn the_index_can_be_rebuilt_from_the_segments() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deleted_data_is_collected_after_the_grace_time() {
+async fn in_full_deleted_data_is_collected_after_the_grace_time() {
     let server = Server::start(3, &["--gc-grace", "2s"]).await;
     let s3 = server.s3();
     s3.create_bucket("garbage").await;

@@ -152,7 +152,7 @@ async fn a_disk_without_a_free_byte_serves_reads_and_takes_writes_when_space_ret
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn three_directories_on_a_full_file_system_serve_reads() {
+async fn in_full_three_directories_on_a_full_file_system_serve_reads() {
     let Some(rig) = Rig::start(3).await else { return };
     rig.take_all_bytes();
     rig.assert_read_only().await;
