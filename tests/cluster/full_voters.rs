@@ -1,7 +1,9 @@
 //! Voters that need space to catch up, on disks where freeing space needs a voter that has caught up.
 
+use std::fs::File;
+use std::io::Write;
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use tempfile::TempDir;
@@ -107,6 +109,14 @@ impl SmallCluster {
         !status["problems"].to_string().contains("voter-") && groups.iter().all(|group| group["changing"] == false)
     }
 
+    async fn wait_until_writes_resume(&self) {
+        eventually("writes resume", TIMEOUT, async || {
+            let sent = self.cluster.s3().send("PUT", &format!("/{BUCKET}/after"), "", body(1, LARGE_LEN)).await;
+            sent.is_ok_and(|response| response.status().is_success())
+        })
+        .await;
+    }
+
     async fn wait_until_voters_keep_up(&self) {
         eventually("the voters keep up", TIMEOUT, || self.do_voters_keep_up()).await;
     }
@@ -194,6 +204,8 @@ async fn in_full_recover_restores_service_when_one_voter_is_full_and_another_is_
     let Some(mut small) = SmallCluster::start([200, 370, 370]).await else { return };
     small.save("kept", 999, LARGE_LEN).await;
     let count = small.starve_first_voter().await;
+    // The voter must not be able to catch up even with the space of its ballast.
+    small.save_inline(1_000_000..1_001_500, 0, WRITERS).await;
     small.cluster.kill(2);
     small.cluster.nodes.truncate(2);
     let advice = format!("stop the node at {}, run `cairn recover", small.cluster.addresses()[1]);
@@ -213,11 +225,45 @@ async fn in_full_recover_restores_service_when_one_voter_is_full_and_another_is_
     small.cluster.restart(1);
     small.cluster.wait_until_ready(TIMEOUT).await;
     small.delete_large(count).await;
-    eventually("writes resume", TIMEOUT, async || {
-        let sent = small.cluster.s3().send("PUT", &format!("/{BUCKET}/after"), "", body(1, LARGE_LEN)).await;
-        sent.is_ok_and(|response| response.status().is_success())
-    })
-    .await;
+    small.wait_until_writes_resume().await;
     small.wait_until_voters_keep_up().await;
     assert!(small.cluster.s3().get(BUCKET, "kept").await == Some(body(999, LARGE_LEN)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_full_recover_does_not_rely_on_a_nearly_full_voter_that_has_refused_nothing_yet() {
+    const BELOW_RESERVE_MIB: u64 = 40;
+    /// Longer than the pause between a node's attempts to reclaim space.
+    const SETTLING_TIME: Duration = Duration::from_secs(7);
+    let Some(mut small) = SmallCluster::start([200, 370, 370]).await else { return };
+    small.save("kept", 999, LARGE_LEN).await;
+    // A disk below its reserve reclaims space from its databases, so take that too.
+    let filler_path = small.disks[0].0.join("filler");
+    let mut filler = File::create(&filler_path).expect("a new file");
+    let mut last_filled = Instant::now();
+    while last_filled.elapsed() < SETTLING_TIME {
+        let excess_mib = small.free_mib(0).saturating_sub(BELOW_RESERVE_MIB);
+        if excess_mib > 0 {
+            filler.write_all(&vec![1; excess_mib as usize * MIB]).expect("the filler fits");
+            last_filled = Instant::now();
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    drop(filler);
+    assert!(!small.problems().await.contains("voter-needs-space"));
+    small.cluster.kill(2);
+    small.cluster.nodes.truncate(2);
+    small.cluster.kill(1);
+
+    let survivor = small.cluster.nodes[1].directory.join("disk").display().to_string();
+    let (code, output) = admin::run(&["recover", &survivor, "--yes"]).await;
+    assert!(code == 0 && output.contains("each will continue with a single voter"), "{output}");
+    let (_, removed) = output.split_once("Permanently removed").expect("the lost node is removed");
+    assert!(!removed.contains(&small.cluster.addresses()[0]), "{output}");
+    small.cluster.restart(1);
+    small.cluster.wait_until_ready(TIMEOUT).await;
+    assert!(small.cluster.s3().get(BUCKET, "kept").await == Some(body(999, LARGE_LEN)));
+    std::fs::remove_file(filler_path).expect("the filler exists");
+    small.wait_until_writes_resume().await;
+    small.wait_until_voters_keep_up().await;
 }

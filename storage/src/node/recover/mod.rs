@@ -302,7 +302,7 @@ impl Recovering {
             let alive = voters.iter().map(|(replica, disk)| (*replica, *disk));
             let alive = alive.filter(|(replica, disk)| remote(group, *replica, *disk) == Some(RemoteVoter::Alive));
             // A full voter cannot complete a majority, but its log counts and its node stays in the cluster.
-            let full = alive.clone().filter(|(replica, _)| peers.lacks_space(group, *replica)).count();
+            let full = alive.clone().filter(|(_, disk)| peers.lacks_space(*disk)).count();
             let running = here.len() + alive_elsewhere;
             // If the others are a majority by themselves, they would carry on once they have space.
             if running == voters.len() || alive_elsewhere.max(running - full) > voters.len() / 2 {

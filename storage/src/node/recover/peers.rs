@@ -112,10 +112,13 @@ impl Peers {
         report.and_then(DiskReport::failure).map_or(RemoteVoter::Alive, RemoteVoter::on_failed_disk)
     }
 
-    /// Whether a voter on another node reports that it is too full to catch up.
-    pub(super) fn lacks_space(&self, group: GroupId, replica: ReplicaId) -> bool {
-        let mut shortages = self.nodes.values().flatten().flat_map(|details| &details.report.space_shortages);
-        shortages.any(|shortage| (shortage.group, shortage.replica) == (group, replica))
+    /// Whether the voters on another node's disk may be too full to vote. A voter near its limit refuses entries only
+    /// at times, so this holds for all voters of a disk once it is below its reserve, or one of them cannot catch up.
+    pub(super) fn lacks_space(&self, disk: DiskId) -> bool {
+        self.nodes.values().flatten().any(|Details { report, .. }| {
+            report.space_shortages.iter().any(|shortage| shortage.disk == disk)
+                || report.disks.iter().any(|entry| entry.disk == Some(disk) && is_below_reserve(entry))
+        })
     }
 
     /// Describes the disks that are down, but whose voters count as alive.
@@ -141,6 +144,11 @@ impl Peers {
     pub(super) fn is_any_unverified(&self) -> bool {
         self.nodes.values().any(Option::is_none)
     }
+}
+
+fn is_below_reserve(disk: &DiskReport) -> bool {
+    let metadata_space = disk.metadata.as_ref().map(|metadata| &metadata.space);
+    disk.space.iter().chain(metadata_space).any(|space| space.free < space.reserve)
 }
 
 async fn details(remote: Option<&Remote>, node: &NodeEntry) -> Option<Details> {
