@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import queue
+import re
 import subprocess
 import threading
 import time
@@ -13,7 +14,7 @@ from urllib.parse import quote
 
 import pytest
 from account import Account, policy, statement
-from conftest import BINARY, Cluster, Keys
+from conftest import BINARY, REGION, Cluster, Keys
 from differential_requests import login
 from test_mc import Mc
 from tools import eventually, run, wait_for_log
@@ -21,6 +22,7 @@ from urllib3 import encode_multipart_formdata
 from wire import Request, begin_response, connect, head, send
 
 PAUSE = 0.6
+MINIO_TRACE = "/minio/admin/v3/trace?s3=true"
 
 
 @pytest.fixture(scope="module")
@@ -247,6 +249,62 @@ def test_mc_reads_the_same_trace(account, tmp_path):
                 lines += viewer.line()
     _, keys = account.user(attached="readwrite")
     Mc(account.service, keys, tmp_path)("admin", "trace", "c", ok=False, timeout=30)
+
+
+def metric(account, series):
+    text = send(account.server.port, Request("GET", "/_cairn/metrics", account.root)).body.decode()
+    return sum(float(line.split()[-1]) for line in text.splitlines() if line.startswith(series))
+
+
+def open_and_close_stream(account, target, operation):
+    """Returns once the server has counted the request."""
+    completed = f'cairn_s3_requests_total{{operation="{operation}",status="200"}}'
+    before = metric(account, completed)
+    with connect(account.server.port) as viewer:
+        # MinIO's admin clients sign without a region.
+        viewer.sendall(head(Request("GET", target, account.root, region="" if target == MINIO_TRACE else REGION)))
+        with begin_response(viewer) as response:
+            assert response.status == 200
+    eventually(lambda: metric(account, completed) > before)
+
+
+@pytest.mark.parametrize(
+    ("target", "operation"),
+    [
+        (MINIO_TRACE, "trace"),
+        ("/_cairn/admin/v1/trace", "Admin"),
+        ("/bucket-one?events=s3%3AObjectCreated%3A%2A", "ListenBucketNotification"),
+    ],
+)
+def test_an_endless_response_has_no_latency(account, target, operation):
+    timed = f'cairn_s3_request_seconds_count{{operation="{operation}"}}'
+    before = metric(account, timed)
+    open_and_close_stream(account, target, operation)
+    assert metric(account, timed) == before
+
+
+@pytest.mark.full
+def test_the_consoles_plots_leave_out_traces(tmp_path):
+    account = Account(tmp_path)
+    try:
+        port = account.server.port
+        headers = {name.lower(): value for name, value in send(port, login(account.root)).headers}
+        cookie = headers["set-cookie"].split(";")[0]
+
+        def peak(plot):
+            page = send(port, Request("GET", "/_cairn/console/cluster", headers={"cookie": cookie})).body.decode()
+            return float(re.search(f"{plot}, peak ([0-9.]+)", page)[1])
+
+        # The login is one request, in a sample of its own.
+        eventually(lambda: peak("Requests"))
+        for _ in range(5):
+            open_and_close_stream(account, MINIO_TRACE, "trace")
+        assert send(port, Request("GET", "/")).status == 403
+        eventually(lambda: peak("Errors"))
+        # One request in five seconds.
+        assert peak("Requests") <= 0.2
+    finally:
+        account.server.kill()
 
 
 def test_a_server_error_names_the_group_that_failed(tmp_path):

@@ -188,11 +188,15 @@ impl Drop for Outbound {
         let (operation, status, received, sent) = (facts.operation, self.status.as_u16(), facts.received, self.sent);
         let is_whole = self.ended || self.inner.is_end_stream();
         facts.trail.ended(&End { operation, status, received, sent, is_whole });
-        count(operation, status, elapsed);
+        // The duration of a trace or an event listener is its client's choice, not a latency.
+        let latency = (!self.is_endless).then_some(elapsed);
+        count(operation, status, latency);
         outcome::record(exchange, &facts, self.failure.is_some());
         RECEIVED.increment(received);
         SENT.increment(sent);
-        cairn_gateway_core::traffic::count(operation, status, (received, sent), elapsed);
+        if let Some(latency) = latency {
+            cairn_gateway_core::traffic::count(operation, status, (received, sent), latency);
+        }
         tracing::debug!(
             request_id = exchange.id(),
             operation,
@@ -211,7 +215,7 @@ impl Drop for Outbound {
     }
 }
 
-fn count(operation: &'static str, status: u16, elapsed: Duration) {
+fn count(operation: &'static str, status: u16, latency: Option<Duration>) {
     REQUEST_METRICS.with_borrow_mut(|metrics| {
         let (requests, seconds) = metrics.entry((status, operation)).or_insert_with(|| {
             (
@@ -220,6 +224,8 @@ fn count(operation: &'static str, status: u16, elapsed: Duration) {
             )
         });
         requests.increment(1);
-        seconds.record(elapsed);
+        if let Some(latency) = latency {
+            seconds.record(latency);
+        }
     });
 }
