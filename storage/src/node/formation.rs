@@ -177,6 +177,7 @@ fn is_maintenance(command: &Command) -> bool {
             | Command::FinishRepair { .. }
             | Command::Share { .. }
             | Command::ServeEvents { .. }
+            | Command::RemoveEvents(_)
             | Command::Backup(_)
     )
 }

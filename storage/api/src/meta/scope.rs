@@ -71,6 +71,7 @@ impl Command {
             | Self::SetQuota { .. }
             | Self::Share { .. }
             | Self::SetBookmark { .. }
+            | Self::RemoveEvents(_)
             | Self::ServeEvents { .. } => Vec::new(),
         }
     }

@@ -3,15 +3,15 @@
 //!
 //! The events of one object key are sent in order, and no target delays another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
-use cairn_storage_api::meta::command::{Command, DeleteTarget, Deletion, LockChange, Outcome, Rejection};
+use cairn_storage_api::meta::command::{Command, DeleteTarget, Deletion, LockChange, Outcome, Rejection, RemoveEvents};
 use cairn_storage_api::meta::history::{Copied, CopyKey, HistoryCommand, HistoryOutcome};
 use cairn_storage_api::meta::notification::{self, Rule};
 use cairn_storage_api::meta::record::{
     Author, ChangedAnnotation, Destination, ETag, Event, EventKind, EventQueue, Label, Origin, Setting, VersionRecord,
 };
-use cairn_storage_base::types::{BucketId, VersionId};
+use cairn_storage_base::types::{BucketId, Level, VersionId};
 
 use super::{Applied, Applier, increase, require};
 use crate::error::MetaError;
@@ -22,8 +22,8 @@ use crate::stored::{StoredBucket, StoredSetting};
 /// in tests.
 const MAX_EVENTS: u64 = if cfg!(test) { 2_000 } else { 100_000 };
 
-/// The maximum age of a queued event, in milliseconds. Each new event drops up to `MAX_EXPIRED_PER_EVENT` expired
-/// events, because their target may be gone, and a later target of the same name must not receive stale events.
+/// The maximum age of a queued event below cluster level 7, in milliseconds. Each new event drops up to
+/// `MAX_EXPIRED_PER_EVENT` expired events. From level 7 on, an event waits for as long as its queue has space.
 const MAX_AGE_MS: u64 = if cfg!(test) { 60 * 60 * 1000 } else { 7 * 24 * 60 * 60 * 1000 };
 const MAX_EXPIRED_PER_EVENT: u64 = 4;
 
@@ -251,27 +251,64 @@ impl Applier<'_> {
         let event: Option<Event> = self.overlay.load(&self.keys.event(target, number))?;
         // Use the steady time, so that a clock jump does not drop events.
         let oldest_ms = self.state.expiry_time_ms().saturating_sub(MAX_AGE_MS);
-        Ok(event.is_some_and(|event| event.at_ms < oldest_ms))
+        Ok(event.is_some_and(|event| event.at_ms < oldest_ms) && self.level()? < Level::V7)
     }
 
     /// Applies `Command::ServeEvents`: takes or renews a target's delivery lease, and removes delivered events.
     pub(super) fn serve_events(&mut self, target: &str, server: u64, delivered: u64) -> Applied<Outcome> {
         let slot = self.keys.event_queue(target);
         let Some(mut queue) = self.overlay.load::<EventQueue>(&slot)? else { return Ok(Outcome::Done) };
-        // Ignore a lease that ends too far ahead: the time was set back, and it would block others for too long.
-        let left = queue.until_ms.saturating_sub(self.state.time_ms);
-        if queue.server != server && (1..=DELIVERY_LEASE_MS).contains(&left) {
-            return Err(Rejection::InUse.into());
-        }
+        self.take_delivery_lease(&mut queue, server)?;
         let delivered = delivered.min(queue.next);
         require(delivered.saturating_sub(queue.first) <= MAX_DELIVERED)?;
         while queue.first < delivered {
             self.overlay.delete(self.keys.event(target, queue.first));
             increase(&mut queue.first, 1);
         }
-        (queue.server, queue.until_ms) = (server, self.state.time_ms.saturating_add(DELIVERY_LEASE_MS));
         self.overlay.put(slot, &queue)?;
         Ok(Outcome::Done)
+    }
+
+    /// Applies `Command::RemoveEvents`.
+    pub(super) fn remove_events(&mut self, removal: &RemoveEvents) -> Applied<Outcome> {
+        let RemoveEvents { target, server, delivered, refused } = removal;
+        require((delivered.len() + refused.len()) as u64 <= MAX_DELIVERED)?;
+        let slot = self.keys.event_queue(target);
+        let Some(mut queue) = self.overlay.load::<EventQueue>(&slot)? else { return Ok(Outcome::Done) };
+        self.take_delivery_lease(&mut queue, *server)?;
+        let mut to_remove: HashSet<_> = delivered.iter().chain(refused).collect();
+        let refused: HashSet<_> = refused.iter().collect();
+        let mut remaining = Vec::new();
+        let end = queue.next.min(queue.first.saturating_add(MAX_DELIVERED));
+        while queue.first < end && !to_remove.is_empty() {
+            let key = self.keys.event(target, queue.first);
+            match self.overlay.load::<Event>(&key)? {
+                Some(event) if !to_remove.remove(&event.id()) => remaining.push(event),
+                Some(event) if refused.contains(&event.id()) => increase(&mut queue.lost, 1),
+                _ => {}
+            }
+            self.overlay.delete(key);
+            increase(&mut queue.first, 1);
+        }
+        // An event's number never decreases, so a delayed `ServeEvents` cannot remove an undelivered event.
+        for event in remaining.iter().rev() {
+            queue.first -= 1;
+            self.overlay.put(self.keys.event(target, queue.first), event)?;
+        }
+        self.overlay.put(slot, &queue)?;
+        Ok(Outcome::Done)
+    }
+
+    /// Takes or renews the delivery lease in `queue`, unless another process holds it.
+    fn take_delivery_lease(&self, queue: &mut EventQueue, server: u64) -> Applied<()> {
+        // Ignore a lease that ends too far ahead: the time was set back, and it would block others for too long.
+        let left = queue.until_ms.saturating_sub(self.state.time_ms);
+        if queue.server != server && (1..=DELIVERY_LEASE_MS).contains(&left) {
+            return Err(Rejection::InUse.into());
+        }
+        queue.server = server;
+        queue.until_ms = self.state.time_ms.saturating_add(DELIVERY_LEASE_MS);
+        Ok(())
     }
 }
 

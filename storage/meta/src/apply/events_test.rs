@@ -159,7 +159,7 @@ fn a_full_queue_drops_and_counts_the_oldest_events() {
 }
 
 #[test]
-fn expired_events_are_dropped_and_counted() {
+fn events_expire_only_below_level_7() {
     let mut rig = rig();
     run(&mut rig, Origin::Request, empty("a")).unwrap();
     run(&mut rig, Origin::Request, empty("b")).unwrap();
@@ -169,6 +169,41 @@ fn expired_events_are_dropped_and_counted() {
     rig.now += MAX_AGE_MS / 2 + 60_000;
     run(&mut rig, Origin::Request, empty("d")).unwrap();
     assert_eq!((events(&rig, "t").0.lost, emitted(&rig, "t")[0].1.as_str()), (2, "c"));
+    rig.run(Command::SetLevel { level: Level::V7 }).unwrap();
+    rig.now += 2 * MAX_AGE_MS;
+    run(&mut rig, Origin::Request, empty("e")).unwrap();
+    assert_eq!((events(&rig, "t").0.lost, emitted(&rig, "t").len()), (2, 3));
+}
+
+#[test]
+fn removing_any_subset_keeps_the_other_events_in_order_and_counts_the_refused() {
+    let keys = ["a", "b", "c", "d"];
+    let mut rig = rig();
+    rig.set(Setting::Versioning, Some(b"Enabled")).unwrap();
+    let removal = |server, delivered, refused| {
+        Command::RemoveEvents(Box::new(RemoveEvents { target: "t".to_owned(), server, delivered, refused }))
+    };
+    assert_eq!(rig.run(removal(1, vec![], vec![])), Err(Rejection::LevelTooLow));
+    rig.run(Command::SetLevel { level: Level::V7 }).unwrap();
+    let mut lost = 0;
+    // Each digit in base 3 says whether its event stays, was delivered or was refused.
+    for digits in 0..3_usize.pow(4) {
+        run(&mut rig, Origin::Request, delete(&keys)).unwrap();
+        let mut fates: [Vec<Event>; 3] = Default::default();
+        for (index, event) in (0..).zip(events(&rig, "t").1) {
+            fates[digits / 3_usize.pow(index) % 3].push(event);
+        }
+        let [staying, delivered, refused] =
+            fates.each_ref().map(|events| events.iter().map(Event::id).collect::<Vec<_>>());
+        lost += refused.len() as u64;
+        for _ in 0..2 {
+            assert_eq!(rig.run(removal(1, delivered.clone(), refused.clone())), Ok(Outcome::Done));
+            assert_eq!(rig.run(removal(2, staying.clone(), vec![])), Err(Rejection::InUse));
+            let (queue, events) = events(&rig, "t");
+            assert_eq!((queue.waiting(), queue.lost, &events), (staying.len() as u64, lost, &fates[0]), "{digits}");
+        }
+        rig.run(removal(1, staying, vec![])).unwrap();
+    }
 }
 
 #[test]

@@ -301,6 +301,7 @@ impl<'a> Applier<'a> {
                 self.set_bucket_setting(*bucket, *setting, value.as_ref())
             }
             Command::Listen { buckets } => self.listen(buckets),
+            Command::RemoveEvents(removal) => self.remove_events(removal),
             Command::ServeEvents { target, server, delivered } => self.serve_events(target, *server, *delivered),
             Command::AppendObject {
                 bucket,

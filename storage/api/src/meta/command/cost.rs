@@ -77,6 +77,7 @@ impl Command {
             | Self::SetLabel { .. }
             | Self::SetLock { .. }
             | Self::ServeEvents { .. }
+            | Self::RemoveEvents(_)
             | Self::SetBookmark { .. }
             | Self::Listen { .. }
             | Self::SetLevel { .. }

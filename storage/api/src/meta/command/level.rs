@@ -17,6 +17,7 @@ impl Command {
             // `SetLevel` raises the level, so it cannot require the new one. Senders first check that every disk
             // requires that level.
             Self::SetLevel { .. } => Level::V1,
+            Self::RemoveEvents(_) => Level::V7,
             Self::Garbage(_) | Self::CopyChunks(_) | Self::StorePart(_) | Self::Pending(_) => Level::V6,
             Self::Backup(command) => command.level(),
             Self::History(command) => command.level(),

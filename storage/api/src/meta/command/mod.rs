@@ -3,6 +3,7 @@
 mod annotation;
 mod body;
 mod cost;
+mod events;
 mod level;
 mod rejection;
 mod root;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 pub use self::annotation::{NewContent, PutAnnotated, SetAnnotation};
 pub use self::body::NewBody;
 pub use self::cost::{MAX_PROPOSED_DELETES, PREFETCH_WAIT};
+pub use self::events::RemoveEvents;
 pub use self::rejection::Rejection;
 pub use self::root::{AuthorizedEntity, Holder, NewEntity, ResealedSecret, RootCommand};
 pub use self::sharing::{CopyChunks, SharedChunks, StorePart};
@@ -430,6 +432,7 @@ pub enum Command {
     CopyChunks(Box<CopyChunks>),
     StorePart(Box<StorePart>),
     Pending(super::pending::PendingCommand),
+    RemoveEvents(Box<RemoveEvents>),
 }
 
 /// Which object a rename may overwrite at the destination key.
@@ -513,6 +516,7 @@ impl Command {
             | Self::SetBookmark { .. }
             | Self::ResetClock
             | Self::SetLevel { .. }
+            | Self::RemoveEvents(_)
             | Self::ServeEvents { .. } => false,
         }
     }

@@ -112,13 +112,28 @@ pub struct Event {
     pub author: Author,
 }
 
+impl Event {
+    pub fn id(&self) -> EventId {
+        EventId { place: self.place, ordinal: self.ordinal, at_ms: self.at_ms }
+    }
+}
+
+/// Identifies an event within its queue, where its number can change. The time distinguishes events that have the same
+/// log position because the cluster was recovered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct EventId {
+    place: VersionId,
+    ordinal: u32,
+    at_ms: UnixMillis,
+}
+
 /// The queue of undelivered events for one notification target. Events are numbered consecutively.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventQueue {
     /// The number of the oldest event. `next` is the number that the next event gets.
     pub first: u64,
     pub next: u64,
-    /// The total number of events dropped because the queue was full.
+    /// The total number of events dropped undelivered, because the queue was full or the target refused them.
     pub lost: u64,
     /// The id of the process that delivers the events. Its exclusive lease ends at `until_ms`.
     pub server: u64,

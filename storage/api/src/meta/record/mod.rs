@@ -23,8 +23,8 @@ pub use self::details::{
     NamedDetails, PolicyVersion,
 };
 pub use self::event::{
-    Author, ChangedAnnotation, Cursor, Destination, Event, EventKind, EventQueue, FEED_LEASE_MS, Feed, MAX_FEEDS,
-    Origin,
+    Author, ChangedAnnotation, Cursor, Destination, Event, EventId, EventKind, EventQueue, FEED_LEASE_MS, Feed,
+    MAX_FEEDS, Origin,
 };
 pub use self::lock::{DefaultRetention, Lock, LockMode, ObjectLock, Period, Retention};
 pub use self::provider::{
