@@ -238,7 +238,7 @@ bodies! {
     pub struct EventQueue {
         pub target: String,
         pub waiting: u64,
-        /// The events that were ever dropped because the queue was full.
+        /// The events that were ever dropped, because the queue was full or the target refused them.
         pub lost: u64,
     }
 

@@ -2,20 +2,22 @@
 //!
 //! Events are queued in their bucket's Raft group, atomically with the change they describe. Any gateway can deliver
 //! them, one gateway at a time per group and target, and removes them after delivery. Delivery is therefore at least
-//! once, and ordered per object key.
+//! once, and ordered per object key. An event is dropped only if its target refuses it, or if its queue overflows.
 
 mod broker;
 mod failures;
 mod limits;
 pub mod message;
 pub mod notice;
+mod round;
 pub mod route;
 mod target;
-pub mod webhook;
+mod webhook;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use cairn_gateway_outbound::Certificates;
 use cairn_storage_api::client::Client;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::GroupId;
@@ -23,7 +25,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub use self::broker::Certificates;
 use self::route::Route;
 pub use self::target::Target;
 
@@ -60,6 +61,7 @@ impl Events {
     /// Starts delivery. Must be called inside a Tokio runtime if there are any targets.
     pub fn start(&self, client: &Client) {
         if let Some(inner) = &self.0 {
+            inner.targets.iter().for_each(|target| target.register_metrics());
             let state = (client.clone(), inner.targets.clone(), inner.woken.subscribe());
             inner.tasks.lock().spawn(tasks::EVENT_GROUPS.run(state, follow_groups));
         }

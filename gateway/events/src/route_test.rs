@@ -5,6 +5,7 @@ use futures::FutureExt;
 use super::*;
 use crate::Certificates;
 use crate::message::tests::event;
+use crate::round::DOWN_THRESHOLD;
 
 /// Returns a route to an unreachable broker.
 fn dead_route(cluster: &Cluster) -> Route {
@@ -15,10 +16,13 @@ fn dead_route(cluster: &Cluster) -> Route {
 #[tokio::test]
 async fn a_skipped_test_event_is_no_sign_that_a_broker_is_alive() {
     let cluster = Cluster::new().await;
-    let puts = (0..DOWN_THRESHOLD).map(|key| Event { key: key.to_string(), ..event(EventKind::Put, 2, 0) });
-    let events = std::iter::once(event(EventKind::Test, 1, 0)).chain(puts).collect();
-    let (first, sent) = dead_route(&cluster).send(0, events).await;
-    assert!(first == 1 && sent.is_err(), "{first}, {sent:?}");
+    let put = |ordinal: u32| Event { key: ordinal.to_string(), ..event(EventKind::Put, 2, ordinal) };
+    let test = event(EventKind::Test, 1, 0);
+    let events = std::iter::once(test.clone()).chain((0..).map(put).take(DOWN_THRESHOLD)).collect();
+    let mut route = dead_route(&cluster);
+    let end = route.send(events).await;
+    assert!(matches!(end, PassEnd::TargetFailed { has_progressed: false, .. }), "{end:?}");
+    assert_eq!(route.progress.finished, [(test.id(), Disposition::Delivered)].into());
 }
 
 #[tokio::test]
@@ -29,7 +33,19 @@ async fn an_event_that_gets_no_permit_within_the_lease_has_not_failed() {
     let target = route.target.clone();
     let _turns: Vec<_> = std::iter::from_fn(|| target.turn().now_or_never()?).collect();
     let event = event(EventKind::Put, 1, 0);
-    let sent = timeout(2 * SEND_WINDOW, route.send(0, vec![event.clone()])).await;
-    assert!(matches!(sent, Ok((0, Ok(false)))), "{sent:?}");
-    assert_eq!(route.failures.last(&(event.bucket, event.key)), None);
+    let end = timeout(2 * SEND_WINDOW, route.send(vec![event.clone()])).await;
+    assert!(matches!(end, Ok(PassEnd::Waiting)), "{end:?}");
+    assert!(route.progress.finished.is_empty());
+    assert_eq!(route.progress.failures.last_failed_round(&(event.bucket, event.key)), None);
+}
+
+#[test]
+fn the_retry_delay_grows_only_without_progress_and_honours_retry_after() {
+    let delay = |previous: u64, retry_after: Option<u64>, has_progressed| {
+        let failure = CallFailure::new(FailureKind::Throttled, "");
+        let failure = CallFailure { retry_after: retry_after.map(Duration::from_secs), ..failure };
+        retry_delay(Some(Duration::from_secs(previous)), &failure, has_progressed).as_secs()
+    };
+    assert_eq!([delay(8, None, false), delay(8, None, true), delay(8, Some(5), true)], [16, 1, 5]);
+    assert_eq!(delay(1, Some(u64::MAX), true), 60);
 }

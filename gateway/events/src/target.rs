@@ -2,15 +2,13 @@
 
 use std::io;
 
+use cairn_gateway_outbound::{CallFailure, Certificates};
 use cairn_storage_api::meta::record::{Event, EventKind};
-use http::{HeaderMap, HeaderValue, header};
 use tokio::sync::SemaphorePermit;
 
-use crate::broker::{Broker, Certificates};
-use crate::limits::RESPONSE_TIMEOUT;
-use crate::message;
+use crate::broker::Broker;
 use crate::notice::Notification;
-use crate::webhook::{Webhook, is_refusal};
+use crate::webhook::Webhook;
 
 /// Maximum length of a target's name.
 const MAX_NAME_LEN: usize = 64;
@@ -23,7 +21,7 @@ pub struct Target {
 }
 
 enum Sink {
-    Webhook(Webhook, HeaderMap),
+    Webhook(Webhook),
     Broker(Broker),
 }
 
@@ -38,16 +36,7 @@ impl Target {
     /// # Errors
     /// The name, the URL or the token is invalid. The message contains no secret.
     pub fn webhook(name: &str, url: &str, token: Option<&str>, trusted: Option<&[u8]>) -> io::Result<Self> {
-        let mut headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        if let Some(token) = token {
-            let value = if token.contains(' ') { token.to_owned() } else { format!("Bearer {token}") };
-            let mut value = HeaderValue::from_str(&value).map_err(|_| {
-                invalid("the token is not a valid HTTP header value; check CAIRN_EVENT_TOKENS or event_token_file")
-            })?;
-            value.set_sensitive(true);
-            headers.insert(header::AUTHORIZATION, value);
-        }
-        Self::new(name, "webhook", Sink::Webhook(Webhook::new(url, RESPONSE_TIMEOUT, trusted)?, headers))
+        Self::new(name, "webhook", Sink::Webhook(Webhook::new(url, token, trusted)?))
     }
 
     /// Creates a message broker or database target, selected by the URL's scheme (see `docs/reference/events.md`). `password` is
@@ -84,33 +73,30 @@ impl Target {
     pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         match &self.sink {
             Sink::Broker(broker) => broker.turn().await,
-            Sink::Webhook(..) => None,
+            Sink::Webhook(_) => None,
         }
     }
 
-    /// Sends one event. If a webhook rejects the event permanently, drops the event and returns `Ok`.
-    ///
-    /// # Errors
-    /// Delivery failed and must be retried.
-    pub(crate) async fn send(&self, event: &Notification) -> io::Result<()> {
-        let status = match &self.sink {
-            Sink::Broker(broker) => return broker.send(event).await,
-            Sink::Webhook(webhook, headers) => webhook.post(headers.clone(), message::write(event)).await?,
-        };
-        match status {
-            status if status.is_success() => Ok(()),
-            status if is_refusal(status) => {
-                self.give_up(&event.bucket, &event.key, &status.to_string());
-                Ok(())
-            }
-            status => Err(io::Error::other(format!("the target responded with {status}"))),
+    /// Sends one event, and returns once the target has acknowledged it.
+    pub(crate) async fn send(&self, event: &Notification) -> Result<(), CallFailure> {
+        match &self.sink {
+            Sink::Broker(broker) => broker.send(event).await,
+            Sink::Webhook(webhook) => webhook.send(event).await,
         }
     }
 
-    /// Logs and counts an event that is dropped because retrying it would block all later events forever.
-    pub(crate) fn give_up(&self, bucket: &str, key: &str, why: &str) {
-        metrics::counter!("cairn_events_refused_total", "target" => self.name.clone()).increment(1);
-        tracing::error!(target = self.name, bucket, key, why, "dropped an event that the target rejects");
+    /// Exports this target's counters as zero, because Prometheus sees no increase in a series that starts at one.
+    pub(crate) fn register_metrics(&self) {
+        self.failure_counter().increment(0);
+        self.refusal_counter().increment(0);
+    }
+
+    pub(crate) fn failure_counter(&self) -> metrics::Counter {
+        metrics::counter!("cairn_events_failures_total", "target" => self.name.clone())
+    }
+
+    pub(crate) fn refusal_counter(&self) -> metrics::Counter {
+        metrics::counter!("cairn_events_refused_total", "target" => self.name.clone())
     }
 }
 
@@ -119,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_and_debug_output_contain_no_target_secrets() {
+    fn errors_contain_no_target_secrets() {
         let problem = |name: &str, url: &str, token: Option<&str>| {
             Target::webhook(name, url, token, None).err().expect("a problem").to_string()
         };
@@ -130,9 +116,5 @@ mod tests {
         ] {
             assert!(!text.contains("s3cret"), "{text}");
         }
-        let target = Target::webhook("a", "http://host/", Some("s3cret"), None).unwrap();
-        let Sink::Webhook(_, headers) = target.sink else { panic!("a webhook") };
-        assert_eq!(headers[header::AUTHORIZATION], "Bearer s3cret");
-        assert!(!format!("{:?}", headers).contains("s3cret"));
     }
 }

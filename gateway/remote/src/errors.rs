@@ -1,14 +1,9 @@
-//! Classifies a failed request: worth repeating at once, never worth repeating, or neither.
-//!
-//! An error that is neither, such as a missing bucket or permission, lasts until an operator corrects its cause.
+//! Classifies a failed request to a store, refining the general rules for HTTP with S3's error codes.
 //!
 //! Source: AWS SDKs and Tools Reference Guide, "Retry behavior"; Amazon S3 API Reference, "Error responses".
 
-use std::error::Error;
-use std::io;
-
+use cairn_gateway_outbound::FailureKind;
 use http::StatusCode;
-use tokio_rustls::rustls;
 
 use crate::idle::Stalled;
 use crate::response::ErrorResponse;
@@ -40,11 +35,36 @@ const TRANSIENT_CODES: &[&str] = &[
 const SETUP_CODE_PARTS: &[&str] =
     &["Token", "Authorization", "Expired", "Region", "Location", "Bucket", "Quota", "KMS"];
 
+/// Classifies an error. A local error, which is neither a response nor a failed connection, needs the operator.
+fn failure_kind(error: &anyhow::Error) -> FailureKind {
+    let Some(ErrorResponse { status, code, concerns_destination, .. }) = error.downcast_ref() else {
+        return match is_transport_error(error) {
+            true => FailureKind::of_transport_error(error.as_ref()),
+            false => FailureKind::Misconfigured,
+        };
+    };
+    // An error without an S3 code may come from a proxy, or from a web server at the wrong address.
+    let is_of_store = *code != status.to_string();
+    let concerns_setup = *concerns_destination || SETUP_CODE_PARTS.iter().any(|part| code.contains(part));
+    match *status {
+        StatusCode::TOO_MANY_REQUESTS => FailureKind::Throttled,
+        _ if THROTTLING_CODES.contains(&code.as_str()) => FailureKind::Throttled,
+        // S3 responds with 501 to a header that it does not support, and the key and metadata are part of the head.
+        StatusCode::NOT_IMPLEMENTED | StatusCode::URI_TOO_LONG | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => {
+            FailureKind::Refused
+        }
+        _ if TRANSIENT_CODES.contains(&code.as_str()) => FailureKind::Temporary,
+        StatusCode::BAD_REQUEST | StatusCode::METHOD_NOT_ALLOWED if is_of_store && !concerns_setup => {
+            FailureKind::Refused
+        }
+        StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY => FailureKind::Misconfigured,
+        status => FailureKind::of_status(status),
+    }
+}
+
 /// Returns whether the store rejected a request for exceeding its rate limit: 429, or a code such as S3's `SlowDown`.
 pub fn is_throttled(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<ErrorResponse>().is_some_and(|response| {
-        response.status == StatusCode::TOO_MANY_REQUESTS || THROTTLING_CODES.contains(&response.code.as_str())
-    })
+    failure_kind(error) == FailureKind::Throttled
 }
 
 /// Returns whether the connection failed or stalled. The store may have carried out the request, or may yet do so.
@@ -54,40 +74,12 @@ pub fn is_transport_error(error: &anyhow::Error) -> bool {
 
 /// Returns whether the same request may succeed in a moment.
 pub fn is_transient(error: &anyhow::Error) -> bool {
-    let Some(ErrorResponse { status, code, .. }) = error.downcast_ref() else {
-        return is_transport_error(error) && !error.chain().any(is_untrusted_certificate);
-    };
-    match *status {
-        StatusCode::NOT_IMPLEMENTED | StatusCode::INSUFFICIENT_STORAGE => false,
-        StatusCode::REQUEST_TIMEOUT => true,
-        _ => status.is_server_error() || is_throttled(error) || TRANSIENT_CODES.contains(&code.as_str()),
-    }
-}
-
-fn is_untrusted_certificate(error: &(dyn Error + 'static)) -> bool {
-    // `io::Error::source` skips the error that it wraps.
-    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        Some(wrapped) => is_untrusted_certificate(wrapped),
-        None => matches!(error.downcast_ref(), Some(rustls::Error::InvalidCertificate(_))),
-    }
+    failure_kind(error).is_temporary()
 }
 
 /// Returns whether the store rejected the request for its key, headers or size, and would do so again.
 pub fn is_permanent(error: &anyhow::Error) -> bool {
-    let Some(ErrorResponse { status, code, concerns_destination, .. }) = error.downcast_ref() else { return false };
-    // An error without an S3 code may come from a proxy, or from a web server at the wrong address.
-    let is_of_store = *code != status.to_string();
-    match *status {
-        StatusCode::NOT_IMPLEMENTED
-        | StatusCode::PAYLOAD_TOO_LARGE
-        | StatusCode::URI_TOO_LONG
-        | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => true,
-        StatusCode::BAD_REQUEST | StatusCode::METHOD_NOT_ALLOWED if is_of_store => {
-            let concerns_setup = *concerns_destination || SETUP_CODE_PARTS.iter().any(|part| code.contains(part));
-            !concerns_setup && !is_transient(error)
-        }
-        _ => false,
-    }
+    failure_kind(error) == FailureKind::Refused
 }
 
 #[cfg(test)]
@@ -131,12 +123,5 @@ mod tests {
             is_permanent(&ErrorResponse::parse(StatusCode::BAD_REQUEST, &headers, body).0.into())
         });
         assert_eq!(results, [false, true]);
-    }
-
-    #[test]
-    fn an_untrusted_certificate_is_recognized_by_its_type() {
-        let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
-        assert!(!is_untrusted_certificate(&io::Error::other(untrusted.to_string())));
-        assert!(is_untrusted_certificate(&io::Error::other(io::Error::other(untrusted))));
     }
 }

@@ -19,7 +19,7 @@ pub struct ErrorResponse {
     pub status: StatusCode,
     pub code: String,
     pub message: String,
-    /// The delay in a `Retry-After` header, if it is given in seconds.
+    /// The delay in a `Retry-After` header.
     pub retry_after: Option<Duration>,
     /// The target of a redirect.
     pub location: Option<String>,
@@ -32,8 +32,7 @@ pub struct ErrorResponse {
 impl ErrorResponse {
     /// Parses an error in XML or JSON. Also returns the region that the store requires, if the error names it.
     pub fn parse(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> (Self, Option<String>) {
-        let retry_after = headers.get(header::RETRY_AFTER);
-        let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok()).map(Duration::from_secs);
+        let retry_after = cairn_gateway_outbound::retry_after(headers);
         let location = headers.get(header::LOCATION).filter(|_| status.is_redirection());
         let location = location.and_then(|to| to.to_str().ok()).map(str::to_owned);
         if let Ok(call::Error { code, message, mut details, .. }) = call::decode(body) {

@@ -8,18 +8,18 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_gateway_events::webhook::{self, is_refusal};
+use cairn_gateway_outbound::{Certificates, FailureKind, HttpService};
 use http::{HeaderMap, HeaderValue, header};
 
 use super::Sink;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) struct Webhook(webhook::Webhook);
+pub(super) struct Webhook(HttpService);
 
 impl Webhook {
     pub(super) fn new(url: &str) -> io::Result<Self> {
-        webhook::Webhook::new(url, RESPONSE_TIMEOUT, None).map(Self)
+        HttpService::new(url, RESPONSE_TIMEOUT, Certificates::default()).map(Self)
     }
 }
 
@@ -32,11 +32,12 @@ impl Sink for Webhook {
             count = count.clamp(1, lines.len());
             let body: Vec<u8> = lines.iter().take(count).flatten().copied().collect();
             let kind = (header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
-            match self.0.post(HeaderMap::from_iter([kind]), body).await? {
+            let (status, _) = self.0.post(HeaderMap::from_iter([kind]), body).await.map_err(io::Error::other)?;
+            match status {
                 status if status.is_success() => {
                     lines.drain(..count);
                 }
-                status if is_refusal(status) => {
+                status if FailureKind::of_status(status) == FailureKind::Refused => {
                     // Halve the batch: it may be too large, or only one line in it may be unacceptable.
                     if count > 1 {
                         count /= 2;

@@ -12,12 +12,11 @@ use std::io;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use cairn_gateway_events::webhook::Webhook;
+use cairn_gateway_outbound::{Certificates, FailureKind, HttpService};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::BucketId;
 use http::{HeaderMap, StatusCode};
-use reqwest::{Client, Identity};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::Semaphore;
@@ -47,7 +46,7 @@ enum Api {
 
 /// A client for a key service: the transit engine of Vault or OpenBao, or a KES server.
 pub struct KeyService {
-    server: Webhook,
+    server: HttpService,
     api: Api,
     permits: Semaphore,
     /// Keys generated for S3 Bucket Keys, by bucket and KMS key name.
@@ -88,7 +87,7 @@ impl KeyService {
     /// # Errors
     /// Fails if the URL is invalid, or if keys would cross a network unencrypted.
     pub fn vault(url: &str, token: Token, trusted: Option<&[u8]>) -> io::Result<Self> {
-        let engine = Webhook::new(url, REQUEST_TIMEOUT, trusted)?;
+        let engine = HttpService::new(url, REQUEST_TIMEOUT, Certificates { trusted, identity: None })?;
         if !engine.is_confidential() {
             return Err(io::Error::other("keys would be sent unencrypted: use an https URL"));
         }
@@ -104,15 +103,11 @@ impl KeyService {
         if !url.starts_with("https://") {
             return Err(io::Error::other("KES requires TLS: use an https URL"));
         }
-        let identity = Identity::from_pem(identity);
-        let identity = identity
-            .map_err(|_| io::Error::other("the KES identity must be a PEM certificate with its private key"))?;
-        // With HTTP/2, all requests could hang on one connection that has silently died.
-        let client = Client::builder().identity(identity).http1_only();
-        Ok(Self::new(Webhook::by(client, url, REQUEST_TIMEOUT, trusted)?, Api::Kes))
+        let certificates = Certificates { trusted, identity: Some(identity) };
+        Ok(Self::new(HttpService::new(url, REQUEST_TIMEOUT, certificates)?, Api::Kes))
     }
 
-    fn new(server: Webhook, api: Api) -> Self {
+    fn new(server: HttpService, api: Api) -> Self {
         let (made, unwrapped) = (Cache::new(BUCKET_KEYS), Cache::new(BUCKET_KEYS));
         Self { server, api, permits: Semaphore::new(MAX_CONCURRENT_REQUESTS), made, unwrapped }
     }
@@ -192,6 +187,9 @@ impl KeyService {
 /// Returns the error for the S3 client if the service's status and message concern the KMS key or permission to use it.
 /// Vault uses one status for all problems with a key, so only the message distinguishes them.
 fn client_error(status: StatusCode, message: &str, id: &str) -> Option<S3Error> {
+    if FailureKind::of_status(status).is_temporary() {
+        return None;
+    }
     let has = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
     let error = match status {
         StatusCode::FORBIDDEN => {

@@ -2,55 +2,15 @@
 
 use std::sync::Arc;
 
+use cairn_gateway_outbound::Certificates;
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
-use rustls_platform_verifier::BuilderVerifierExt;
-use tokio_rustls::rustls::crypto::aws_lc_rs;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::ClientConfig;
 
 use super::Result;
 
 /// Maximum length in bytes of the path and of each parameter value. This is AMQP's limit.
 const MAX_VALUE_LEN: usize = 255;
-
-/// PEM certificates for TLS connections to a broker.
-#[derive(Clone, Copy, Default)]
-pub struct Certificates<'a> {
-    /// CA certificates to trust instead of the system's.
-    pub trusted: Option<&'a [u8]>,
-    /// A client certificate and its private key.
-    pub identity: Option<&'a [u8]>,
-}
-
-impl Certificates<'_> {
-    fn config(self) -> Result<ClientConfig> {
-        let read = |pem| {
-            CertificateDer::pem_slice_iter(pem)
-                .collect::<std::result::Result<Vec<_>, _>>()
-                .map_err(|_| "a PEM block is damaged or cut off in the CA file or the client certificate")
-        };
-        let builder = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into());
-        let builder = builder.with_safe_default_protocol_versions()?;
-        let builder = match self.trusted {
-            None => builder.with_platform_verifier()?,
-            Some(pem) => {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(read(pem)?);
-                if roots.is_empty() {
-                    return Err("the CA file contains no certificate in PEM format".into());
-                }
-                builder.with_root_certificates(roots)
-            }
-        };
-        let Some(pem) = self.identity else { return Ok(builder.with_no_client_auth()) };
-        let key = PrivateKeyDer::from_pem_slice(pem).map_err(
-            |_| "the client certificate has no key in PEM format; add the private key to the certificate file",
-        )?;
-        Ok(builder.with_client_auth_cert(read(pem)?, key)?)
-    }
-}
 
 /// A broker's address and login credentials.
 pub(super) struct Address {
@@ -156,7 +116,7 @@ impl Options {
             port: self.url.port().unwrap_or(if is_secure { ports.1 } else { ports.0 }),
             user: decode(self.url.username())?,
             password: password.filter(|password| !password.is_empty()),
-            tls: is_secure.then(|| tls.config()).transpose()?.map(Arc::new),
+            tls: is_secure.then(|| tls.tls_config()).transpose()?.map(Arc::new),
         })
     }
 }

@@ -73,7 +73,7 @@ async fn connections_are_lazy_bounded_and_replaced_after_any_failure() {
         broker.send(&Event { key: key.to_owned(), ..event(EventKind::Put, 1, 0) }.into()).await
     };
     assert_eq!(made(), 0);
-    assert!(join_all((0..100).map(|_| send("good"))).await.iter().all(io::Result::is_ok));
+    assert!(join_all((0..100).map(|_| send("good"))).await.iter().all(|result| result.is_ok()));
     assert_eq!(made(), MAX_CONNECTIONS);
     for (key, problem) in [("panic", "panicked"), ("hang", "in time"), ("quote", "AUTH ***")] {
         assert!(send(key).await.unwrap_err().to_string().ends_with(problem), "{key}");

@@ -12,6 +12,7 @@ use cairn_storage_base::types::now_ms;
 use futures::future::select_ok;
 use rskafka::BackoffConfig;
 use rskafka::chrono::DateTime;
+use rskafka::client::error::{Error, ProtocolError};
 use rskafka::client::partition::{Compression, PartitionClient, UnknownTopicHandling};
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
 use rskafka::record::Record;
@@ -71,6 +72,14 @@ impl Protocol for Topic {
         let topic = client.list_topics().await?.into_iter().find(|topic| topic.name == self.name);
         let count = topic.ok_or("there is no such topic; create the topic in Kafka")?.partitions.len().try_into()?;
         Ok(Box::new(Producer { client, topic: self.name.clone(), count, partitions: HashMap::new() }))
+    }
+
+    fn is_refusal(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        use ProtocolError::{MessageTooLarge, RecordListTooLarge};
+        matches!(
+            error.downcast_ref(),
+            Some(Error::ServerError { protocol_error: MessageTooLarge | RecordListTooLarge, .. })
+        )
     }
 }
 

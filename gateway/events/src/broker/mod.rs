@@ -1,7 +1,7 @@
 //! Event targets with persistent connections: message brokers and databases, one file per protocol. A connection
 //! carries one event at a time, so every server response refers to that event. A failed connection is never reused.
 //!
-//! An event for a broker stays queued until the broker acknowledges it, or until it is dropped and counted.
+//! An event for a broker stays queued until the broker acknowledges it or refuses that very event.
 
 mod address;
 mod amqp;
@@ -11,18 +11,18 @@ mod nats;
 mod postgresql;
 mod redis;
 
-use std::io;
+use std::error::Error;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use cairn_gateway_outbound::{CallFailure, Certificates, FailureKind, with_causes};
 use cairn_storage_api::meta::record::EventKind;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout};
 
-pub use self::address::Certificates;
 use self::address::{Address, Options};
 
 use crate::limits::RESPONSE_TIMEOUT;
@@ -34,12 +34,18 @@ const MAX_CONNECTIONS: usize = 8;
 /// Maximum age of a connection. Reconnecting picks up new addresses and partitions.
 const CONNECTION_LIFE: Duration = Duration::from_secs(10 * 60);
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The protocol-specific settings from a broker's URL. Opens connections with those settings.
 #[async_trait]
 trait Protocol: Send + Sync {
     async fn connect(&self, address: &Address) -> Result<Box<dyn Connection>>;
+
+    /// Returns whether an error from publishing, or one of its causes, means that the server will never accept this
+    /// event. An error that could also concern other events is not a refusal.
+    fn is_refusal(&self, _: &(dyn Error + 'static)) -> bool {
+        false
+    }
 }
 
 /// An open connection, closed on drop.
@@ -94,12 +100,20 @@ impl Broker {
     ///
     /// # Errors
     /// The event was not acknowledged within [`RESPONSE_TIMEOUT`]. The message never contains the password.
-    pub(super) async fn send(&self, event: &Notification) -> io::Result<()> {
+    pub(super) async fn send(&self, event: &Notification) -> std::result::Result<(), CallFailure> {
         let mut is_connecting = false;
         let publish = AssertUnwindSafe(self.publish(event, &mut is_connecting)).catch_unwind();
-        let problem = match timeout(RESPONSE_TIMEOUT, publish).await {
+        let mut kind = FailureKind::Temporary;
+        let outcome = timeout(RESPONSE_TIMEOUT, publish).await;
+        let problem = match outcome {
             Ok(Ok(Ok(()))) => return Ok(()),
-            Ok(Ok(Err(error))) => self.address.without_password(crate::webhook::with_causes(&*error)),
+            Ok(Ok(Err(error))) => {
+                let mut causes = std::iter::successors(Some(&*error as &dyn Error), |&cause| cause.source());
+                if !is_connecting && causes.any(|cause| self.protocol.is_refusal(cause)) {
+                    kind = FailureKind::Refused;
+                }
+                self.address.without_password(with_causes(&*error))
+            }
             Ok(Err(_)) => "the client library panicked".to_owned(),
             Err(_) => "the target did not acknowledge the event in time".to_owned(),
         };
@@ -108,7 +122,7 @@ impl Broker {
         if !is_connecting {
             self.idle.lock().clear();
         }
-        Err(io::Error::other(problem))
+        Err(CallFailure::new(kind, problem))
     }
 
     async fn publish(&self, event: &Notification, is_connecting: &mut bool) -> Result<()> {

@@ -54,6 +54,17 @@ impl Protocol for Subject {
         });
         Ok(Box::new(Publisher { subject: self.name.clone(), client, jetstream, failures }))
     }
+
+    fn is_refusal(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        use async_nats::client;
+        use jetstream::{ErrorCode, context};
+        let core = error.downcast_ref().map(client::PublishError::kind);
+        let stream = error.downcast_ref().map(context::PublishError::kind);
+        let code = error.downcast_ref().map(jetstream::Error::error_code);
+        core == Some(client::PublishErrorKind::MaxPayloadExceeded)
+            || stream == Some(context::PublishErrorKind::MaxPayloadExceeded)
+            || code == Some(ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM)
+    }
 }
 
 struct Publisher {

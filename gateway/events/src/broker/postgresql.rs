@@ -5,6 +5,7 @@ use cairn_gateway_protocol::xml::rfc_3339;
 use futures::FutureExt;
 use serde_json::json;
 use tokio_postgres::config::SslMode;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -57,6 +58,16 @@ impl Protocol for Table {
         let writer = Writer { table: self.clone(), client, _driver };
         writer.create_table().await?;
         Ok(Box::new(writer))
+    }
+
+    /// Recognizes a value that is too long for its column, or that the database's encoding cannot hold.
+    fn is_refusal(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        let refusals = [
+            SqlState::STRING_DATA_RIGHT_TRUNCATION,
+            SqlState::CHARACTER_NOT_IN_REPERTOIRE,
+            SqlState::UNTRANSLATABLE_CHARACTER,
+        ];
+        error.downcast_ref().and_then(tokio_postgres::Error::code).is_some_and(|code| refusals.contains(code))
     }
 }
 

@@ -8,10 +8,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_gateway_outbound::{CallFailure, Certificates, FailureKind, Timeout, TrustError, client_builder};
 use cairn_gateway_policy::Network;
 use cairn_storage_api::meta::record::OidcProvider;
-use http::Uri;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, Url};
 
 /// Timeout for each request to a provider.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,15 +55,15 @@ pub struct EgressPolicy {
 }
 
 impl EgressPolicy {
-    fn client(&self, url: &str) -> Result<reqwest::Client, Box<dyn Error + Send + Sync>> {
+    fn client(&self, url: &str) -> Result<Client, Box<dyn Error + Send + Sync>> {
         // IP literals bypass the resolver, so check them here, with the same URL parser that the request uses.
-        let url = reqwest::Url::parse(url)?;
+        let url = Url::parse(url)?;
         if let Ok(address) = url.host_str().unwrap_or_default().trim_matches(['[', ']']).parse() {
             check(address, &self.networks)?;
         }
-        let builder = reqwest::Client::builder().timeout(TIMEOUT).https_only(true).no_proxy();
-        let builder = builder.redirect(reqwest::redirect::Policy::none()).dns_resolver(self.clone());
-        Ok(builder.tls_backend_preconfigured(thumbprints::config(&self.record.thumbprints)?).build()?)
+        let tls = || thumbprints::config(&self.record.thumbprints).map_err(TrustError::Tls);
+        let builder = client_builder(&url, Timeout::Total(TIMEOUT), tls)?;
+        Ok(builder.https_only(true).no_proxy().dns_resolver(self.clone()).build()?)
     }
 }
 
@@ -87,67 +89,48 @@ fn check(address: IpAddr, networks: &[Network]) -> Result<(), String> {
 
 /// Fetches a JSON document from a provider. The error is meant for the log.
 pub(crate) async fn get<T: serde::de::DeserializeOwned>(url: &str, fence: Option<&EgressPolicy>) -> Result<T, String> {
-    let client = match fence {
-        Some(fence) => fence.client(url).map_err(|error| error.to_string())?,
-        None => client(url).map_err(|error| describe(&error))?,
-    };
-    read(url, client.get(url)).await
+    let client = fence.map_or_else(|| operator_client(url), |fence| fence.client(url));
+    let client = client.map_err(|error| format!("{url}: {error}"))?;
+    read(client.get(url)).await.map_err(|failure| format!("{url}: {failure}"))
 }
 
-/// Posts a form to the operator's provider, with optional HTTP Basic credentials, and parses the JSON response.
+/// Posts a form to the operator's provider, with optional HTTP Basic credentials, and parses the JSON response. The
+/// error is meant for the log.
 pub async fn post<T: serde::de::DeserializeOwned>(
     url: &str,
     basic: Option<(String, String)>,
     form: String,
 ) -> Result<T, String> {
-    let mut request = client(url).map_err(|error| describe(&error))?.post(url).body(form);
+    let mut request = operator_client(url).map_err(|error| format!("{url}: {error}"))?.post(url).body(form);
     if let Some((name, password)) = basic {
         request = request.basic_auth(name, Some(password));
     }
-    read(url, request.header(http::header::CONTENT_TYPE, "application/x-www-form-urlencoded")).await
+    let request = request.header(http::header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+    read(request).await.map_err(|failure| format!("{url}: {failure}"))
 }
 
-async fn read<T: serde::de::DeserializeOwned>(url: &str, request: reqwest::RequestBuilder) -> Result<T, String> {
-    let whole = async {
-        let mut response = request.send().await.and_then(reqwest::Response::error_for_status)?;
-        let mut document = Vec::new();
-        while let Some(piece) = response.chunk().await? {
-            document.extend_from_slice(&piece);
-            if document.len() > MAX_DOCUMENT_LEN {
-                break;
-            }
+async fn read<T: serde::de::DeserializeOwned>(request: RequestBuilder) -> Result<T, CallFailure> {
+    let invalid = |problem: String| CallFailure::new(FailureKind::Misconfigured, problem);
+    let mut response = request.send().await?;
+    if !response.status().is_success() {
+        return Err(CallFailure::of_response(response.status(), response.headers()));
+    }
+    let mut document = Vec::new();
+    while let Some(piece) = response.chunk().await? {
+        document.extend_from_slice(&piece);
+        if document.len() > MAX_DOCUMENT_LEN {
+            return Err(invalid(format!("the response is longer than {MAX_DOCUMENT_LEN} bytes")));
         }
-        Ok::<_, reqwest::Error>(document)
-    };
-    let document = whole.await.map_err(|error| describe(&error))?;
-    if document.len() > MAX_DOCUMENT_LEN {
-        return Err(format!("{url} is longer than {MAX_DOCUMENT_LEN} bytes"));
     }
-    serde_json::from_slice(&document).map_err(|error| format!("{url}: {error}"))
+    serde_json::from_slice(&document).map_err(|error| invalid(error.to_string()))
 }
 
-fn client(url: &str) -> reqwest::Result<reqwest::Client> {
-    let uri = url.parse::<Uri>().unwrap_or_default();
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_loopback = host == "localhost" || host.parse().is_ok_and(|address: std::net::IpAddr| address.is_loopback());
-    let builder = reqwest::Client::builder().timeout(TIMEOUT).redirect(reqwest::redirect::Policy::limited(3));
+/// Builds a client for the provider that the operator has configured.
+fn operator_client(url: &str) -> Result<Client, Box<dyn Error + Send + Sync>> {
+    let url = Url::parse(url)?;
+    let builder = client_builder(&url, Timeout::Total(TIMEOUT), || Certificates::default().tls_config())?;
     // An HTTPS URL must not be downgraded by a redirect.
-    let builder = builder.https_only(uri.scheme_str() == Some("https"));
-    let builder = if is_loopback { builder.no_proxy() } else { builder };
-    // Plain HTTP must work on machines without root certificates.
-    let builder = if uri.scheme_str() == Some("http") { builder.tls_certs_only([]) } else { builder };
-    builder.build()
-}
-
-/// Formats an error with all its causes, because the outermost error alone is uninformative.
-fn describe(error: &reqwest::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(&format!(": {error}"));
-        cause = error.source();
-    }
-    text
+    Ok(builder.redirect(Policy::limited(3)).https_only(url.scheme() == "https").build()?)
 }
 
 #[cfg(test)]

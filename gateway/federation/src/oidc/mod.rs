@@ -160,8 +160,11 @@ impl Provider {
             let _ = fetch.await;
         }
         // While the provider is unreachable, cached keys stay valid for a second lifetime.
-        let code = if self.keys.read().is_some() { Code::InvalidIdentityToken } else { Code::IDPCommunicationError };
-        known(2 * LIFETIME).ok_or_else(|| code.into())
+        known(2 * LIFETIME).ok_or_else(|| {
+            // If the last fetch failed, the key may be a new one, and the client should try again.
+            let is_current = self.keys.read().as_ref().is_some_and(|keys| keys.fetched.elapsed() < MIN_FETCH_INTERVAL);
+            if is_current { Code::InvalidIdentityToken } else { Code::IDPCommunicationError }.into()
+        })
     }
 
     /// Returns the authorization and token endpoints. The error is meant for the log. Anyone can start a login, so both

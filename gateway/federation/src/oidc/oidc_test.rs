@@ -142,4 +142,7 @@ async fn an_unreachable_provider_gives_a_communication_error() {
     let (provider, key) = (Provider::new(settings, None), new_key());
     let token = token(&key, "k", &json!({ "sub": "bob" }));
     assert_eq!(provider.verify(&token).await.unwrap_err().code, Code::IDPCommunicationError);
+    // The same holds if it was reachable earlier, and may have rotated its keys since.
+    *provider.keys.write() = Some(Keys { keys: [].into(), fetched: Instant::now() - MIN_FETCH_INTERVAL });
+    assert_eq!(provider.verify(&token).await.unwrap_err().code, Code::IDPCommunicationError);
 }

@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use cairn_gateway_core::settings::Settings;
-use cairn_gateway_events::route::BATCH_LEN;
 use cairn_gateway_events::{Events, Target};
-use cairn_gateway_testing::{Cluster, settings};
+use cairn_gateway_testing::{Cluster, settings, test_pass};
+use cairn_storage_api::meta::queries;
 use http::StatusCode;
+use md5::{Digest, Md5};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -62,6 +65,23 @@ impl FakeWebhook {
     }
 }
 
+/// Waits until exactly `waiting` events are queued, and returns the number of lost ones.
+async fn count_lost_once_waiting(cluster: &Cluster, waiting: u64) -> u64 {
+    let client = cluster.gateway.client(test_pass());
+    let deadline = Instant::now() + Duration::from_secs(30);
+    loop {
+        let mut queues = Vec::new();
+        for group in client.map().metadata_groups() {
+            queues.extend(client.read(group, queries::EventQueues {}).await.unwrap());
+        }
+        if queues.iter().map(|(_, queue)| queue.waiting()).sum::<u64>() == waiting {
+            return queues.iter().map(|(_, queue)| queue.lost).sum();
+        }
+        assert!(Instant::now() < deadline, "{queues:?}");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_events_are_retried_in_order_per_key() {
     let told = FakeWebhook::default();
@@ -81,18 +101,31 @@ async fn failed_events_are_retried_in_order_per_key() {
 async fn one_failing_event_does_not_block_other_keys() {
     let told = FakeWebhook::default();
     let cluster = told.cluster().await;
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    cluster.send("PUT", "/bucket?versioning", &[], versioning).await.unwrap();
     cluster.send("PUT", "/bucket/never", &[], "").await.unwrap();
-    // More than one batch.
-    let count = BATCH_LEN as usize + 50;
-    for number in 0..count {
-        cluster.send("PUT", &format!("/bucket/{number}"), &[], "").await.unwrap();
-    }
+    // Together with the failing event, more than the largest batch.
+    let count = 1_000;
+    let objects: String = (0..count).map(|number| format!("<Object><Key>{number}</Key></Object>")).collect();
+    let body = format!("<Delete>{objects}</Delete>");
+    let md5 = STANDARD.encode(Md5::digest(&body));
+    cluster.send("POST", "/bucket?delete", &[("content-md5", &md5)], body).await.unwrap();
     let told = told.wait_for(1 + count).await;
     assert!(told.len() == 1 + count && told.iter().all(|(key, _)| key != "never"));
+    assert_eq!(count_lost_once_waiting(&cluster, 1).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_event_that_is_refused_holds_up_no_other() {
+async fn a_400_is_no_refusal_until_the_webhook_has_accepted_an_event() {
+    let webhook = FakeWebhook::default();
+    webhook.0.lock().1 = vec![StatusCode::BAD_REQUEST];
+    // This waits for the test event, which is the first to be sent.
+    let cluster = webhook.cluster().await;
+    assert_eq!(count_lost_once_waiting(&cluster, 0).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_that_is_refused_counts_as_lost_and_holds_up_no_other() {
     let told = FakeWebhook::default();
     let cluster = told.cluster().await;
     told.0.lock().1 = vec![StatusCode::BAD_REQUEST];
@@ -100,6 +133,7 @@ async fn an_event_that_is_refused_holds_up_no_other() {
         cluster.send("PUT", "/bucket/k", &[], "").await.unwrap();
     }
     assert_eq!(told.wait_for(2).await[1].0, "k");
+    assert_eq!(count_lost_once_waiting(&cluster, 0).await, 1);
     let rules = cluster.send("GET", "/bucket?notification", &[], "").await.unwrap();
     assert_eq!((rules.element("Queue"), rules.element("Event")), ("arn:cairn:sqs::t:webhook", "s3:ObjectCreated:*"));
     for (rules, code) in

@@ -2,10 +2,8 @@
 
 mod arguments;
 mod environment;
-mod trust;
 
 use std::fmt;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
@@ -13,7 +11,9 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use bytes::Bytes;
 use cairn_gateway_admin_types::call::{self, Call};
-use cairn_gateway_remote::{ErrorResponse, RawRequest, Store};
+use cairn_gateway_outbound::{CONNECT_TIMEOUT, Certificates, Timeout, client_builder};
+use cairn_gateway_remote::{ErrorResponse, IDLE_TIMEOUT, RawRequest, Store};
+use cairn_storage_base::text_file;
 use cairn_storage_base::x509::VERSION_1_ADVICE;
 use clap::Args;
 use futures::future::BoxFuture;
@@ -32,10 +32,9 @@ use crate::confirm::quoted;
 use crate::errln;
 use crate::terminal::print;
 use crate::terminal::printable;
+pub use cairn_gateway_outbound::is_loopback;
 pub use cairn_gateway_remote::status_of;
 
-/// Timeout for connecting, including the TLS handshake.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Default timeout for admin requests that read no chunk data, and only exchange messages within the cluster.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Default timeout for admin requests that read chunk copies. One request reads up to 96, eight at a time, and each may
@@ -329,31 +328,16 @@ pub fn parse(text: &str) -> Result<Url> {
 /// # Errors
 /// The CA certificates cannot be read.
 pub fn client(url: &Url, connection: &ConnectOptions) -> Result<Client> {
-    let builder = Client::builder().connect_timeout(CONNECT_TIMEOUT).redirect(reqwest::redirect::Policy::none());
-    // Use HTTP/1.1, because HTTP/2 would put all transfers of an import on one connection, and send the signed `Host`
-    // header in addition to `:authority`.
-    let builder = builder.http1_only();
-    // The default of 30 seconds would end a connection that is only waiting for its share of a slow link.
-    #[cfg(target_os = "linux")]
-    let builder = builder.tcp_user_timeout(cairn_gateway_remote::IDLE_TIMEOUT);
-    let is_local = is_loopback(url) || own_server().is_some_and(|server| server.is_at(url));
-    let builder = if is_local { builder.no_proxy() } else { builder };
-    let builder = match (&connection.ca, url.scheme()) {
-        // Plain HTTP must work on machines that have no trust store.
-        (_, "http") => builder.tls_certs_only([]),
-        (Some(file), _) => builder.tls_backend_preconfigured(trust::config(file)?),
-        (None, _) => builder,
-    };
-    builder.build().context("failed to set up HTTPS; if the system has no trust store, pass `--ca FILE`")
-}
-
-/// Returns whether the URL refers to this machine, which must not be reached through a proxy.
-pub fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_end_matches('.');
-    match host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
-        Ok(address) => address.to_canonical().is_loopback(),
-        Err(_) => host == "localhost" || host.ends_with(".localhost"),
-    }
+    let ca = connection.ca.as_deref().filter(|_| url.scheme() != "http");
+    let trusted = ca.map(text_file::read_pem).transpose()?;
+    let certificates = Certificates { trusted: trusted.as_ref().map(|pem| pem.as_bytes()), identity: None };
+    let builder = client_builder(url, Timeout::Stalled(IDLE_TIMEOUT), || certificates.tls_config());
+    let builder = builder.with_context(|| match ca {
+        Some(file) => format!("failed to set up HTTPS with {}", file.display()),
+        None => "failed to set up HTTPS; if the system has no trust store, pass `--ca FILE`".to_owned(),
+    })?;
+    let builder = if own_server().is_some_and(|server| server.is_at(url)) { builder.no_proxy() } else { builder };
+    builder.build().context("failed to set up an HTTP client")
 }
 
 /// Adds the likely cause and a remedy to a transport error.
@@ -404,18 +388,6 @@ pub fn explain(error: Error, address: &str, within: Duration) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn loopback_hosts_are_recognized() {
-        let loopback = |host: &str| is_loopback(&parse(&format!("http://{host}/")).unwrap());
-        for host in ["127.0.0.1:9000", "127.8.9.1", "[::1]:9000", "[::ffff:127.0.0.1]", "localhost", "LOCALHOST."] {
-            assert!(loopback(host), "{host}");
-        }
-        assert!(loopback("a.b.localhost:1"));
-        for host in ["128.0.0.1", "[::2]", "localhost.example", "notlocalhost", "127.0.0.1.example"] {
-            assert!(!loopback(host), "{host}");
-        }
-    }
 
     #[test]
     fn an_endpoint_must_be_an_http_url() {

@@ -1,46 +1,84 @@
-//! Verifies a server against the certificates in a CA file.
+//! Verifies a server against the certificates in a CA file, or else the system's.
 //!
 //! `openssl req -x509` creates a certificate that is marked as a CA, and by default names its host only as the common
 //! name. WebPKI rejects both. Like curl, this module accepts such a certificate if the file contains exactly that one.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
-use cairn_storage_base::text_file;
+use rustls_platform_verifier::BuilderVerifierExt;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{WebPkiServerVerifier, verify_server_name};
-use tokio_rustls::rustls::crypto::aws_lc_rs;
+use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-/// Returns a TLS configuration that trusts the certificates in `file`, and no others.
-pub(super) fn config(file: &Path) -> anyhow::Result<ClientConfig> {
-    let text = text_file::read_pem(file)?;
-    let listed = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>().unwrap_or_default();
-    ensure!(!listed.is_empty(), "{} contains no PEM certificate", file.display());
-    let (mut roots, crypto) = (RootCertStore::empty(), Arc::new(aws_lc_rs::default_provider()));
-    for certificate in &listed {
-        roots
-            .add(certificate.clone())
-            .with_context(|| format!("{} contains an invalid certificate", file.display()))?;
+/// PEM certificates for TLS connections to another service.
+#[derive(Clone, Copy, Default)]
+pub struct Certificates<'a> {
+    /// CA certificates to trust instead of the system's.
+    pub trusted: Option<&'a [u8]>,
+    /// A client certificate and its private key.
+    pub identity: Option<&'a [u8]>,
+}
+
+/// Why TLS cannot be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum TrustError {
+    #[error("the CA file contains no PEM certificate that can be used")]
+    NoAuthority,
+    #[error("a PEM block is damaged or cut off in the CA file or the client certificate")]
+    DamagedPem,
+    #[error("the client identity must be a PEM certificate with its private key in the same file")]
+    IncompleteIdentity,
+    #[error("the system's trust store cannot be used, so a CA file is needed: {0}")]
+    SystemStore(Error),
+    #[error("failed to set up TLS: {0}")]
+    Tls(Error),
+}
+
+impl Certificates<'_> {
+    /// Builds the configuration of a TLS client.
+    ///
+    /// # Errors
+    /// A certificate or key is missing or damaged. The message quotes no input.
+    pub fn tls_config(self) -> Result<ClientConfig, TrustError> {
+        let crypto = Arc::new(aws_lc_rs::default_provider());
+        let builder = ClientConfig::builder_with_provider(crypto.clone());
+        let builder = builder.with_safe_default_protocol_versions().map_err(TrustError::Tls)?;
+        let builder = match self.trusted {
+            None => builder.with_platform_verifier().map_err(TrustError::SystemStore)?,
+            Some(pem) => builder.dangerous().with_custom_certificate_verifier(Arc::new(Verifier::new(pem, crypto)?)),
+        };
+        let Some(pem) = self.identity else { return Ok(builder.with_no_client_auth()) };
+        let chain = parse_certificates(pem)?;
+        let key = PrivateKeyDer::from_pem_slice(pem).ok().filter(|_| !chain.is_empty());
+        builder.with_client_auth_cert(chain, key.ok_or(TrustError::IncompleteIdentity)?).map_err(TrustError::Tls)
     }
-    let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto.clone()).build()?;
-    let builder = ClientConfig::builder_with_provider(crypto).with_safe_default_protocol_versions()?;
-    Ok(builder
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { listed, chains }))
-        .with_no_client_auth())
+}
+
+fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+    CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| TrustError::DamagedPem)
 }
 
 #[derive(Debug)]
 struct Verifier {
     listed: Vec<CertificateDer<'static>>,
     chains: Arc<WebPkiServerVerifier>,
+}
+
+impl Verifier {
+    fn new(pem: &[u8], crypto: Arc<CryptoProvider>) -> Result<Self, TrustError> {
+        let listed = parse_certificates(pem)?;
+        let mut roots = RootCertStore::empty();
+        // Bundles contain old certificates that WebPKI cannot parse.
+        roots.add_parsable_certificates(listed.iter().cloned());
+        let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), crypto).build();
+        Ok(Self { listed, chains: chains.map_err(|_| TrustError::NoAuthority)? })
+    }
 }
 
 /// Checks the validity period, purpose and name of a certificate that is trusted itself.
