@@ -1,5 +1,5 @@
 # Prometheus alerts for one cluster, all of whose processes are scraped as the job "cairn".
-# docs/guide/runbooks.md says what to do about each.
+# docs/guide/monitoring.md says what to do about each.
 groups:
   - name: cairn
     rules:
@@ -74,14 +74,9 @@ groups:
         annotations:
           summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} has failed or hangs."
 
-      # A leader that has lost both followers goes on reporting that it leads: hence the second half.
+      # Every storage node reports on every group. One that is cut off from a working majority raises no alert.
       - alert: CairnGroupUnavailable
-        expr: |
-          max by (group) (cairn_raft_leads * on (instance, disk) group_left cairn_disk_up) == 0
-          or (
-            count by (group) (cairn_raft_leads and on (instance, disk) cairn_disk_up == 1) == 1
-            and count by (group) (count by (group, disk) (last_over_time(cairn_raft_leads[1d]))) > 1
-          )
+        expr: max by (group) (cairn_group_available) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -95,7 +90,10 @@ groups:
           summary: "Disk {{ $labels.disk }} has {{ $value | humanizePercentage }} free."
 
       - alert: CairnDiskFull
-        expr: increase(cairn_chunk_full_total[10m]) > 0 or cairn_chunk_disk_free_bytes / cairn_chunk_disk_capacity_bytes < 0.03
+        expr: |
+          cairn_disk_full == 1
+          or increase(cairn_chunk_full_total[10m]) > 0
+          or cairn_chunk_disk_free_bytes / cairn_chunk_disk_capacity_bytes < 0.03
         labels: {severity: critical}
         annotations:
           summary: "Disk {{ $labels.disk }} refuses data, or is about to."
@@ -114,7 +112,7 @@ groups:
         annotations:
           summary: "Disk {{ $labels.disk }} had corrupt or unreadable chunks."
 
-      # A former leader keeps its last figure, so only the present one is asked.
+      # A former leader of an older release keeps exporting its last value, so only the current leader counts.
       - alert: CairnRepairStuck
         expr: |
           max by (group) (
@@ -125,11 +123,12 @@ groups:
         annotations:
           summary: "{{ $value }} chunks of group {{ $labels.group }} lack copies, and their number is not falling."
 
-      # 501 is what a client gets that asks for a feature that is not there.
+      # 501 is what a client gets that asks for a feature that is not there. The operation "Own" covers health checks,
+      # which can outnumber the clients' requests.
       - alert: CairnServerErrors
         expr: |
-          sum by (instance) (rate(cairn_s3_requests_total{status=~"5..", status!="501"}[5m]))
-            / sum by (instance) (rate(cairn_s3_requests_total[5m])) > 0.05
+          sum by (instance) (rate(cairn_s3_requests_total{operation!="Own", status=~"5..", status!="501"}[5m]))
+            / sum by (instance) (rate(cairn_s3_requests_total{operation!="Own"}[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations:

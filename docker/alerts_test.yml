@@ -29,9 +29,7 @@ tests:
       - {series: 'cairn_disk_up{instance="a",disk="x"}', values: 1x20}
       - {series: 'cairn_disk_up{instance="a",disk="y"}', values: 1x9 0x10}
       - {series: 'cairn_disk_up{instance="a",disk="z"}', values: 0x20}
-      - {series: 'cairn_raft_leads{instance="a",group="1",disk="x"}', values: 1x20}
-      - {series: 'cairn_raft_leads{instance="a",group="1",disk="y"}', values: 0x20}
-      - {series: 'cairn_raft_leads{instance="a",group="1",disk="z"}', values: 0x20}
+      - {series: 'cairn_group_available{instance="a",group="1"}', values: 1x9 0x10}
     alert_rule_test:
       - alertname: CairnDiskDown
         eval_time: 5m
@@ -45,11 +43,11 @@ tests:
           - exp_labels: {severity: critical, group: "1"}
             exp_annotations: {summary: "Metadata group 1 has no leader or no majority."}
 
-  - name: a single disk is a majority, as long as it leads
+  - name: one node is cut off from the majority, which fails later
     interval: 1m
     input_series:
-      - {series: 'cairn_disk_up{instance="a",disk="x"}', values: 1x20}
-      - {series: 'cairn_raft_leads{instance="a",group="1",disk="x"}', values: 1x9 0x10}
+      - {series: 'cairn_group_available{instance="a",group="1"}', values: 0x20}
+      - {series: 'cairn_group_available{instance="b",group="1"}', values: 1x9 stale}
     alert_rule_test:
       - {alertname: CairnGroupUnavailable, eval_time: 9m}
       - alertname: CairnGroupUnavailable
@@ -64,6 +62,7 @@ tests:
       - {series: 'cairn_chunk_disk_free_bytes{disk="x"}', values: 50x19 10x19 2x9}
       - {series: 'cairn_chunk_disk_capacity_bytes{disk="x"}', values: 100x50}
       - {series: 'cairn_chunk_full_total{disk="y"}', values: 0x39 1x9}
+      - {series: 'cairn_disk_full{disk="z"}', values: 0x39 1x9}
     alert_rule_test:
       - {alertname: CairnDiskFilling, eval_time: 19m}
       - alertname: CairnDiskFilling
@@ -79,6 +78,8 @@ tests:
             exp_annotations: {summary: "Disk x refuses data, or is about to."}
           - exp_labels: {severity: critical, disk: y}
             exp_annotations: {summary: "Disk y refuses data, or is about to."}
+          - exp_labels: {severity: critical, disk: z}
+            exp_annotations: {summary: "Disk z refuses data, or is about to."}
 
   - name: a metadata directory fills
     interval: 1m

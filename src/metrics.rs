@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use axum::Router;
 use axum::routing::get;
 use cairn_cli_common::log_output;
+use cairn_storage::scrape;
 use cairn_storage::supervisor::tasks;
 use http::header;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
@@ -53,7 +54,10 @@ fn describe() {
         let name = series.split_once('{').map_or(series, |(name, _labels)| name);
         match kind {
             "counter" => metrics::describe_counter!(name, help),
-            "gauge" => metrics::describe_gauge!(name, help),
+            "gauge" => {
+                metrics::describe_gauge!(name, help);
+                scrape::describe_gauge(name, help);
+            }
             _ => metrics::describe_histogram!(name, help),
         }
     }
@@ -71,7 +75,7 @@ pub async fn serve(address: Option<SocketAddr>, handle: PrometheusHandle) -> Res
         publish_dropped_lines();
         let handle = handle.clone();
         async move {
-            let text = tokio::task::spawn_blocking(move || handle.render()).await.unwrap_or_default();
+            let text = tokio::task::spawn_blocking(move || scrape::render(handle.render())).await.unwrap_or_default();
             ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
         }
     };

@@ -21,5 +21,7 @@ pub mod wire;
 
 pub use cairn_storage_api::seal;
 pub use cairn_storage_base::runtime::max_blocking_threads;
-pub use cairn_storage_base::{buffer, descriptors, durable, memory, placement, reload, supervisor, text_file, timer};
+pub use cairn_storage_base::{
+    buffer, descriptors, durable, memory, placement, reload, scrape, supervisor, text_file, timer,
+};
 pub use cairn_storage_net::server;

@@ -1,9 +1,12 @@
 """Alerts and dashboard: promtool checks the rules, and a real Prometheus finds in a real server all that they ask for."""
 
+import ast
+import contextlib
 import http.server
 import json
 import os
 import re
+import shutil
 import threading
 
 import pytest
@@ -12,7 +15,7 @@ import yaml
 
 from conftest import Process, free_port
 from expect import error
-from pages import DOCS, TOP, answers, program, running
+from pages import DOCS, TOP, answers, blocks, program, running, section
 from test_secrets import store
 from test_server_flags import internal_certificate_flags
 from tools import eventually, run
@@ -38,6 +41,27 @@ def refusing():
         server.shutdown()
 
 
+@contextlib.contextmanager
+def prometheus_of_the_guide(directory, *targets, interval=None):
+    """Runs Prometheus with the guide's configuration and these addresses. Yields a function that evaluates a query."""
+    [(_, text)] = blocks(section("guide/monitoring.md", "Prometheus"))
+    config, address = yaml.safe_load(text), f"127.0.0.1:{free_port()}"
+    [job] = config["scrape_configs"]
+    [static] = job["static_configs"]
+    static["targets"], job["scrape_interval"] = targets, interval or job["scrape_interval"]
+    (file := directory / "prometheus.yml").write_text(json.dumps(config))
+    shutil.copy(ALERTS, directory)
+
+    def api(path, **parameters):
+        return requests.get(f"http://{address}/api/v1/{path}", parameters, timeout=60).json()["data"]
+
+    flags = ["--config.file", file, "--web.listen-address", address, "--storage.tsdb.path", directory / "tsdb"]
+    with running(program("prometheus"), *flags):
+        eventually(lambda: answers(f"http://{address}/-/ready"))
+        assert len(api("rules")["groups"][0]["rules"]) == len(RULES)
+        yield lambda query: api("query", query=query)["result"]
+
+
 def test_promtool_accepts_the_rules():
     assert f"{len(RULES)} rules found" in run(program("promtool"), "check", "config", TOP / "docker/prometheus.yml").stdout
 
@@ -50,12 +74,18 @@ def test_the_rules_fire_when_they_should():
 def test_each_alert_is_tested_and_explained():
     cases = [case for test in yaml.safe_load(CASES.read_text())["tests"] for case in test["alert_rule_test"]]
     fired = {case["alertname"] for case in cases if case.get("exp_alerts")}
-    explained = set(re.findall(r"`(Cairn\w+)`", (DOCS / "guide/runbooks.md").read_text()))
+    explained = set(re.findall(r"`(Cairn\w+)`", (DOCS / "guide/monitoring.md").read_text()))
     assert {rule["alert"] for rule in RULES} == fired == explained
 
 
+def test_each_alert_has_a_test_with_its_real_fault():
+    source = ast.parse((TOP / "tests/clients/test_alerts.py").read_text())
+    calls = [node for node in ast.walk(source) if isinstance(node, ast.Call)]
+    expected = [alert for call in calls if ast.unparse(call.func) == "monitor.firing" for alert in call.args]
+    assert {alert.args[0].value for alert in expected} == {rule["alert"] for rule in RULES}
+
+
 def test_all_that_alerts_and_dashboard_name_is_exported(store, refusing, tmp_path, monkeypatch):
-    prometheus = program("prometheus")
     # Many metrics begin with their first event: so there are TLS, lines that are lost, an error, and a disk that is drained.
     metrics, ca = f"127.0.0.1:{free_port()}", store.disks[0] / "tls-certificate.pem"
     flags = ["--rpc", f"127.0.0.1:{free_port()}", "--metrics", metrics, "--tls-self-signed", "--audit-webhook", refusing]
@@ -84,17 +114,12 @@ def test_all_that_alerts_and_dashboard_name_is_exported(store, refusing, tmp_pat
     for target in (target for panel in PANELS for target in panel["targets"]):
         wanted[target["expr"]] = set(re.findall(r"\{\{(\w+)\}\}", target["legendFormat"]))
 
-    address, config = f"127.0.0.1:{free_port()}", tmp_path / "prometheus.yml"
-    job = {"job_name": "cairn", "scrape_interval": "2s", "static_configs": [{"targets": [metrics]}]}
-    config.write_text(json.dumps({"scrape_configs": [job]}))
-
-    def is_answered(query, labels):
-        found = requests.get(f"http://{address}/api/v1/query", {"query": query}, timeout=60).json()["data"]["result"]
+    def is_answered(expression, labels):
+        found = query(expression)
         return found and labels <= found[0]["metric"].keys()
 
-    flags = ["--config.file", config, "--web.listen-address", address, "--storage.tsdb.path", tmp_path / "tsdb"]
-    with running(prometheus, *flags):
-        eventually(lambda: answers(f"http://{address}/-/ready"))
-        for query, labels in wanted.items():
-            print("waiting for", query, labels)
-            eventually(lambda: is_answered(query, labels), 180)
+    with prometheus_of_the_guide(tmp_path, metrics, interval="2s") as query:
+        for expression, labels in wanted.items():
+            print("waiting for", expression, labels)
+            eventually(lambda: is_answered(expression, labels), 180)
+        assert is_answered('up{job="cairn"} == 1', set())

@@ -20,6 +20,7 @@ pub mod queue;
 pub mod reload;
 pub mod request_context;
 pub mod runtime;
+pub mod scrape;
 pub mod shard;
 pub mod supervisor;
 pub mod text_file;

@@ -239,6 +239,9 @@ pub struct Metrics {
 impl Metrics {
     fn new(label: &str) -> Self {
         let disk = label.to_owned();
+        // An earlier store of the same disk may have failed.
+        let failed = gauge!("cairn_chunk_disk_failed", "disk" => disk.clone());
+        failed.set(0.0);
         Self {
             puts: counter!("cairn_chunk_puts_total", "disk" => disk.clone()),
             put_bytes: counter!("cairn_chunk_put_bytes_total", "disk" => disk.clone()),
@@ -250,7 +253,7 @@ impl Metrics {
             fsyncs: counter!("cairn_chunk_fsyncs_total", "disk" => disk.clone()),
             fsync_batch: histogram!("cairn_chunk_fsync_batch_puts", "disk" => disk.clone()),
             fsync_seconds: histogram!("cairn_chunk_fsync_seconds", "disk" => disk.clone()),
-            failed: gauge!("cairn_chunk_disk_failed", "disk" => disk.clone()),
+            failed,
             chunks: gauge!("cairn_chunk_chunks", "disk" => disk.clone()),
             bytes: gauge!("cairn_chunk_bytes", "disk" => disk.clone()),
             segments: gauge!("cairn_chunk_segments", "disk" => disk.clone()),

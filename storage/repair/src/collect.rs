@@ -5,7 +5,6 @@
 //! that a crash of the leader does not lose them: a disk keeps a hinted piece listed while only deleted objects
 //! reference it. They are sent again afterwards, for pieces that were stored or checked in between.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,6 +13,7 @@ use cairn_storage_api::meta::commands::Progress;
 use cairn_storage_api::meta::{Command, Rejection, commands, queries};
 use cairn_storage_base::types::{Grace, GroupId, now_ms};
 
+use crate::group_gauges::GroupGauges;
 use crate::hints::Hints;
 use crate::pressure::grace;
 use crate::step_size::StepSize;
@@ -36,8 +36,7 @@ pub async fn run(world: Arc<dyn World>) {
 }
 
 async fn collect_groups(world: Arc<dyn World>, hints: &Hints) {
-    // The last seen count of lost events, per group and target.
-    let mut lost = HashMap::new();
+    let mut gauges = GroupGauges::default();
     let mut is_behind = false;
     loop {
         let rest = match is_behind {
@@ -50,14 +49,15 @@ async fn collect_groups(world: Arc<dyn World>, hints: &Hints) {
         let map = world.client().map();
         for group in map.metadata_groups() {
             if !world.leads(group) {
+                gauges.remove(group);
                 continue;
             }
             match collect(&*world, hints, group, grace(&*world)).await {
                 Ok(more) => is_behind |= more,
                 Err(error) => tracing::debug!(%group, %error, "garbage collection failed; will retry"),
             }
-            if let Err(error) = count_events(&*world, group, &mut lost).await {
-                tracing::debug!(%group, %error, "failed to count queued events");
+            if let Err(error) = gauges.refresh(&world, group).await {
+                tracing::debug!(%group, %error, "failed to read a metadata group's statistics");
             }
         }
     }
@@ -77,18 +77,6 @@ async fn collect(world: &dyn World, hints: &Hints, group: GroupId, grace: Grace)
     for bucket in world.client().read(group, queries::SealedBuckets {}).await? {
         more |= repeat_until_done(group, |limit| world.client().submit(group, commands::PurgeBucket { bucket, limit }))
             .await?;
-    }
-    let statistics = world.client().read(group, queries::Statistics {}).await?;
-    for (name, value) in [
-        ("cairn_buckets", statistics.buckets),
-        ("cairn_objects", statistics.objects),
-        ("cairn_object_bytes", statistics.object_bytes),
-        ("cairn_open_uploads", statistics.open_uploads),
-        ("cairn_manifests", statistics.manifests),
-        ("cairn_garbage_manifests", statistics.garbage_manifests),
-        ("cairn_repair_queue", statistics.queued_repairs),
-    ] {
-        metrics::gauge!(name, "group" => group.to_string()).set(value as f64);
     }
     Ok(more)
 }
@@ -120,26 +108,6 @@ pub(crate) async fn collect_step(
         hints.send(world, group, &hashes).await;
     }
     response
-}
-
-/// Exports the event queue metrics, and logs an error if a queue has dropped more undelivered events.
-async fn count_events(
-    world: &dyn World,
-    group: GroupId,
-    known: &mut HashMap<(GroupId, String), u64>,
-) -> Result<(), ServiceError> {
-    let queues = world.client().read(group, queries::EventQueues {}).await?;
-    for (target, queue) in queues {
-        let labels = [("group", group.to_string()), ("target", target.clone())];
-        metrics::gauge!("cairn_events_waiting", &labels).set(queue.waiting() as f64);
-        metrics::gauge!("cairn_events_lost", &labels).set(queue.lost as f64);
-        let before = known.insert((group, target.clone()), queue.lost);
-        // Losses from before this process's first poll were logged at the time.
-        if before.is_some_and(|before| queue.lost > before) {
-            tracing::error!(%group, target, lost = queue.lost, "an event target is too slow: the oldest events were dropped");
-        }
-    }
-    Ok(())
 }
 
 /// Repeats a command until it reports no more work, at most [`MAX_STEPS`] times. Returns whether work remains.

@@ -10,6 +10,7 @@ mod early;
 mod expire;
 #[cfg(test)]
 mod fake;
+mod group_gauges;
 #[cfg(test)]
 mod hard_disk_test;
 mod heal;

@@ -1,9 +1,10 @@
 //! Starts and stops a node's background tasks.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_storage_api::cluster::RootCredentials;
+use cairn_storage_base::scrape::Collector;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_repair::{self as repair, World};
 use futures::future::BoxFuture;
@@ -16,8 +17,8 @@ use super::disk::LocalDisk;
 use super::inner::View;
 use super::stage::{StageObserver, StartStage};
 use super::{
-    control, form, formation, heartbeat, level, reachability, replace, report, rollback, root_leader, space, status,
-    supervise,
+    control, form, formation, gauges, heartbeat, level, reachability, replace, report, rollback, root_leader, space,
+    status, supervise,
 };
 
 /// How long startup waits for the metadata groups before it continues without them.
@@ -32,6 +33,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Background {
     stop: CancellationToken,
     tracker: TaskTracker,
+    gauges: OnceLock<Collector>,
 }
 
 impl Background {
@@ -45,6 +47,7 @@ impl Background {
         observer: &StageObserver,
     ) {
         let inner = &view.inner;
+        self.gauges.get_or_init(|| gauges::register(inner));
         if !forming {
             self.spawn(
                 tasks::FIRST_ELECTIONS

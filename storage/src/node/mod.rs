@@ -7,6 +7,7 @@ mod control;
 mod disk;
 mod form;
 mod formation;
+mod gauges;
 mod groups;
 mod heartbeat;
 mod identity_file;

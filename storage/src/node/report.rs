@@ -126,7 +126,7 @@ pub fn disks(inner: &Inner) -> Vec<DiskReport> {
         // The admission of writes must not lag behind what the status says.
         inner.replicas.set_space_level(disk.id(), SpaceLevel::of(disk.writable_bytes(), space.reserve));
         disks.push(DiskReport {
-            full: space.is_full() || metadata.as_ref().is_some_and(|metadata| metadata.space.is_full()),
+            full: disk.is_full(),
             metadata,
             space: Some(space),
             work,

@@ -6,18 +6,24 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 
 use cairn_storage_api::meta::{Answer, Batch, Command, Query, StoreError};
 use cairn_storage_base::runtime;
+use cairn_storage_base::scrape::Collector;
 use cairn_storage_base::types::{GroupId, ROOT_GROUP};
 use cairn_storage_meta::{GroupStore, MetaError};
 use cairn_storage_raft::{Applied, Hole, SnapshotFrames, StateMachineStore};
+use parking_lot::Mutex;
 use rocksdb::DB;
 use tokio::sync::mpsc;
 
 /// Adapts a Raft group's `GroupStore` to the [`StateMachineStore`] trait.
-struct Store(Arc<GroupStore>);
+struct Store {
+    state: Arc<GroupStore>,
+    /// Exports the time of the last completed backup while this replica is open.
+    backup_gauge: Mutex<Option<Collector>>,
+}
 
 /// Opens the state of a group in a disk's database. Blocks the thread.
 pub fn open(db: Arc<DB>, group: GroupId) -> Result<Arc<dyn StateMachineStore>, StoreError> {
-    let store = Store(Arc::new(GroupStore::open(db, group)?));
+    let store = Store { state: Arc::new(GroupStore::open(db, group)?), backup_gauge: Mutex::default() };
     store.report_last_backup();
     Ok(Arc::new(store))
 }
@@ -25,48 +31,51 @@ pub fn open(db: Arc<DB>, group: GroupId) -> Result<Arc<dyn StateMachineStore>, S
 impl Store {
     /// Sets the metric of the last completed backup, on every replica of the root group.
     fn report_last_backup(&self) {
-        if self.0.group() == ROOT_GROUP
-            && let Ok(Answer::Backup(status)) = self.0.query(&Query::Backup)
+        if self.state.group() == ROOT_GROUP
+            && let Ok(Answer::Backup(status)) = self.state.query(&Query::Backup)
             && let Some(last) = status.last_completed
         {
-            metrics::gauge!("cairn_backup_last_completed_timestamp_seconds").set((last.time_ms / 1000) as f64);
+            let seconds = (last.time_ms / 1000) as f64;
+            *self.backup_gauge.lock() = Some(Collector::register(move |scrape| {
+                scrape.gauge("cairn_backup_last_completed_timestamp_seconds", &[], seconds);
+            }));
         }
     }
 }
 
 impl StateMachineStore for Store {
     fn applied(&self) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.0.applied())
+        Ok(self.state.applied())
     }
 
     fn apply(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError> {
-        let results = self.0.apply(entries, marker)?;
+        let results = self.state.apply(entries, marker)?;
         let mut commands = entries.iter().flat_map(|(_, batch)| &batch.envelopes).map(|envelope| &envelope.command);
-        if self.0.group() == ROOT_GROUP && commands.any(|command| matches!(command, Command::Backup(_))) {
+        if self.state.group() == ROOT_GROUP && commands.any(|command| matches!(command, Command::Backup(_))) {
             self.report_last_backup();
         }
         Ok(results)
     }
 
     fn apply_around_damage(&self, entries: &[(u64, &Batch)], marker: &[u8]) -> Result<Vec<Applied>, StoreError> {
-        Ok(self.0.apply_around_damage(entries, marker)?)
+        Ok(self.state.apply_around_damage(entries, marker)?)
     }
 
     fn key_prefix(&self) -> Vec<u8> {
-        self.0.key_prefix()
+        self.state.key_prefix()
     }
 
     fn local_records(&self) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
-        self.0.local_records()
+        self.state.local_records()
     }
 
     fn objects_in(&self, holes: &[Hole], limit: usize) -> Vec<String> {
         let ranges: Vec<_> = holes.iter().map(|hole| (hole.family, &hole.from[..], &hole.to[..])).collect();
-        self.0.objects_in(&ranges, limit)
+        self.state.objects_in(&ranges, limit)
     }
 
     fn query(&self, query: &Query) -> Result<Answer, StoreError> {
-        Ok(self.0.query(query)?)
+        Ok(self.state.query(query)?)
     }
 
     fn needs_prefetch(&self, command: &Command) -> bool {
@@ -74,23 +83,23 @@ impl StateMachineStore for Store {
     }
 
     fn prefetch(&self, batch: &Batch, cancelled: &AtomicBool) {
-        self.0.prefetch(batch, cancelled);
+        self.state.prefetch(batch, cancelled);
     }
 
     fn query_until(&self, query: &Query, cancelled: &AtomicBool) -> Result<Option<Answer>, StoreError> {
-        let result = self.0.query_until(query, cancelled);
+        let result = self.state.query_until(query, cancelled);
         if let (Err(error), Query::Object { bucket, key, .. }) = (&result, query) {
-            tracing::error!(object = self.0.object_url(*bucket, key), %error, "failed to read an object's metadata");
+            tracing::error!(object = self.state.object_url(*bucket, key), %error, "failed to read an object's metadata");
         }
         Ok(result?)
     }
 
     fn query_in_memory(&self, query: &Query) -> Result<Option<Answer>, StoreError> {
-        Ok(self.0.query_in_memory(query)?)
+        Ok(self.state.query_in_memory(query)?)
     }
 
     fn snapshot(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
-        let store = self.0.clone();
+        let store = self.state.clone();
         Frames::start(move |sender| match store.snapshot_reader() {
             Ok(reader) => sender.send(reader.marker().map(<[u8]>::to_vec), reader),
             Err(error) => drop(sender.opened.send(Err(error))),
@@ -98,19 +107,19 @@ impl StateMachineStore for Store {
     }
 
     fn export(&self) -> Result<Box<dyn SnapshotFrames>, StoreError> {
-        let store = self.0.clone();
+        let store = self.state.clone();
         Frames::start(move |sender| sender.send(None, store.export_reader()))
     }
 
     fn install(&self, frames: &mut dyn SnapshotFrames, marker: &[u8]) -> Result<(), StoreError> {
         let frames = std::iter::from_fn(|| frames.next_frame().map_err(std::io::Error::other).transpose());
-        self.0.install(frames, marker)?;
+        self.state.install(frames, marker)?;
         self.report_last_backup();
         Ok(())
     }
 
     fn wipe(&self) -> Result<(), StoreError> {
-        Ok(self.0.wipe()?)
+        Ok(self.state.wipe()?)
     }
 }
 

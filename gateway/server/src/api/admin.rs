@@ -10,7 +10,7 @@ use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::{ANY, READ, Router, Routes};
 use cairn_gateway_protocol::auth::Place;
 use cairn_gateway_protocol::error::{Code, S3Error};
-use cairn_storage_base::runtime;
+use cairn_storage_base::{runtime, scrape};
 use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 
@@ -46,7 +46,8 @@ async fn metrics(exchange: Exchange, _: Administrator) -> Reply {
     let Some(handle) = exchange.server.hooks.metrics.clone() else {
         return Err(S3Error::with(Code::NotImplemented, "Metrics are not enabled in this process."));
     };
-    let text = runtime::spawn_blocking(move || handle.render()).await.map_err(|_| Code::InternalError)?;
+    let text =
+        runtime::spawn_blocking(move || scrape::render(handle.render())).await.map_err(|_| Code::InternalError)?;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }
 

@@ -1,5 +1,5 @@
-//! Periodic Raft maintenance: purges long logs, detects stopped replicas, publishes metrics and records each disk's
-//! fsynced position in its promise file.
+//! Periodic Raft maintenance: purges long logs, detects stopped replicas and records each disk's fsynced position in
+//! its promise file.
 
 use std::collections::HashMap;
 use std::sync::Weak;
@@ -16,8 +16,6 @@ use crate::settings::Settings;
 
 /// The number of maintenance rounds between updates of the promise files, which record each disk's fsynced position.
 const ROUNDS_PER_PROMISE: u32 = 6;
-/// The number of maintenance rounds between metric updates.
-const ROUNDS_PER_METRICS: u32 = 2;
 
 pub(crate) async fn run(inner: Weak<Inner>) {
     let mut round = 0u32;
@@ -33,9 +31,6 @@ pub(crate) async fn run(inner: Weak<Inner>) {
         round = round.wrapping_add(1);
         let log_bytes = log_bytes_by_disk(&inner);
         for replica in inner.all() {
-            if round.is_multiple_of(ROUNDS_PER_METRICS) {
-                publish(&replica);
-            }
             let failed = replica.has_ended().inspect(|Ended { group, replica, why, .. }| {
                 tracing::error!(%group, %replica, why, "replica stopped unexpectedly");
             });
@@ -124,21 +119,6 @@ fn note_leader(replica: &Replica, leaders: &mut HashMap<GroupId, (u64, ReplicaId
         }
         metrics::counter!("cairn_raft_elections_total", "group" => replica.group.to_string()).increment(1);
     }
-}
-
-fn publish(replica: &Replica) {
-    let status = replica.status();
-    let labels = [
-        ("group", status.group.to_string()),
-        ("replica", status.replica.to_string()),
-        ("disk", status.disk.to_string()),
-    ];
-    let gauge = |value: f64, gauge: metrics::Gauge| gauge.set(value);
-    gauge(status.log_bytes as f64, metrics::gauge!("cairn_raft_log_bytes", &labels));
-    gauge(status.term as f64, metrics::gauge!("cairn_raft_term", &labels));
-    gauge(f64::from(u8::from(status.leads)), metrics::gauge!("cairn_raft_leads", &labels));
-    gauge(status.committed_index.unwrap_or(0) as f64, metrics::gauge!("cairn_raft_committed_index", &labels));
-    gauge(status.applied_index.unwrap_or(0) as f64, metrics::gauge!("cairn_raft_applied_index", &labels));
 }
 
 fn flush_tombstones(inner: &Inner) {

@@ -28,6 +28,11 @@ impl LocalDisk {
         DiskSpace { file_system: self.file_system, capacity, free, reserve, chunk_bytes, metadata_bytes }
     }
 
+    /// Whether the disk or its separate metadata directory is too full for new data.
+    pub fn is_full(&self) -> bool {
+        self.space().is_full() || self.metadata_volume.as_ref().is_some_and(|volume| volume.space().is_full())
+    }
+
     pub fn metadata_report(&self) -> Option<MetadataReport> {
         let space = self.metadata_volume.as_ref()?.space();
         Some(MetadataReport { path: self.metadata_path.display().to_string(), space })
