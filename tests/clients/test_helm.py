@@ -65,8 +65,12 @@ class Pod:
                     return address
             return here(variable["value"])
 
-        assert self.container["envFrom"] == [{"secretRef": {"name": "keys"}}]
-        self.variables = SECRET | {variable["name"]: value(variable) for variable in self.container["env"]}
+        sources, shared = [{"secretRef": {"name": "keys"}}], {}
+        if workload == "StatefulSet/c-storage":
+            sources.append({"configMapRef": {"name": "c-gateway-env"}})
+            shared = things["ConfigMap/c-gateway-env"]["data"]
+        assert self.container["envFrom"] == sources
+        self.variables = SECRET | shared | {variable["name"]: value(variable) for variable in self.container["env"]}
         words |= {f"$({name})": text for name, text in self.variables.items()}
         self.arguments = [here(argument) for argument in self.container["args"]]
 
@@ -166,6 +170,25 @@ def test_unquoted_values_reach_cairn_as_settings_that_it_accepts(tmp_path):
 def test_adding_a_node_restarts_no_other():
     three, four = (render(f"storage.replicas={count}")["StatefulSet/c-storage"]["spec"] for count in (3, 4))
     assert three["template"] == four["template"]
+
+
+@pytest.mark.parametrize(
+    ("setting", "restarts_storage"),
+    [("CAIRN_REGION=eu-1", False), ("CAIRN_MINIO_DEFAULTS=on", False), ("CAIRN_RESERVE=1GiB", True), ("RUST_LOG=debug", True)],
+)
+def test_every_pod_gets_a_setting_but_storage_pods_restart_only_for_their_own(tmp_path, setting, restarts_storage):
+    before, after = render(), render(f"env.{setting}")
+    assert (before["StatefulSet/c-storage"] != after["StatefulSet/c-storage"]) == restarts_storage
+    assert before["Deployment/c-gateway"] != after["Deployment/c-gateway"]
+    name, value = setting.split("=")
+    for workload in ("StatefulSet/c-storage", "Deployment/c-gateway"):
+        assert Pod(after, workload, "127.0.0.1", ["127.0.0.1"], tmp_path).variables[name] == value
+
+
+def test_a_gateway_setting_with_a_reference_stays_where_kubernetes_expands_it():
+    things = render("env.CAIRN_OIDC_ISSUER=$(ISSUER)")
+    [container] = things["StatefulSet/c-storage"]["spec"]["template"]["spec"]["containers"]
+    assert {"name": "CAIRN_OIDC_ISSUER", "value": "$(ISSUER)"} in container["env"]
 
 
 def test_new_declared_state_restarts_only_the_gateways():

@@ -2,6 +2,9 @@
 # budgets that allow one eviction of each kind at a time, and a NetworkPolicy. It creates no Ingress and no secrets.
 # Every pod has a writable /tmp. `helm uninstall` leaves the volumes.
 #
+# The Deployment RELEASE-rollout updates the storage pods, one at a time and only while the others are ready. Its Role
+# lets it read and evict those pods. It uses the gateways' nodeSelector and tolerations.
+#
 # A storage pod is ready once its metadata replicas have caught up; the chunks that it missed follow in the background.
 # With a metadata voter on a failed disk, it stays unready until the voter has moved. A gateway exits if it finds no
 # cluster within 30 seconds, so it may restart while the first volumes are provisioned.
@@ -18,6 +21,7 @@ image:
 existingSecret: ""
 
 # Settings of all processes, as variables: {CAIRN_REGION: eu-1}. A list is joined with commas.
+# A change to one in files/gateway-settings.txt restarts only the gateways, unless its value has a $(REFERENCE).
 env:
   CAIRN_LOG_FORMAT: json
 
@@ -29,7 +33,7 @@ state: ""
 ports:
   s3: 9000
   rpc: 9001
-  # Scrape this port of all pods as the job `cairn`, and list the scraper in networkPolicy.metricsFrom.
+  # Scrape this port of storage and gateway pods as the job `cairn`, and list the scraper in networkPolicy.metricsFrom.
   metrics: 9100
 
 storage:

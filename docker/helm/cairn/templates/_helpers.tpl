@@ -13,11 +13,16 @@ app.kubernetes.io/component: {{ . }}
 {{- end }}
 {{- end }}
 
-{{/* The common fields of all pods. Takes (list $ ROLE). */}}
+{{/* The common fields of all pods. Takes (list $ ROLE), or (list $ ROLE ACCOUNT) for one that calls the Kubernetes API. */}}
 {{- define "cairn.pod" -}}
 {{- $values := (first .).Values }}
-{{- $role := get $values (last .) -}}
+{{- $role := get $values (index . 1) }}
+{{- if eq (len .) 3 -}}
+serviceAccountName: {{ last . }}
+automountServiceAccountToken: true
+{{- else -}}
 automountServiceAccountToken: false
+{{- end }}
 {{- /* They would be variables that begin with CAIRN_. */}}
 enableServiceLinks: false
 terminationGracePeriodSeconds: 70
@@ -52,24 +57,48 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* The common fields of storage and gateway containers. It ends in the list of variables. */}}
+{{/*
+The entries of `env` that only gateways use, as JSON. Storage pods get them from a ConfigMap, so that a change restarts
+none. They cannot do without them: every process validates all settings, and related ones may be in the Secret.
+A value with a $(REFERENCE) is left out, because Kubernetes does not expand those in a ConfigMap.
+*/}}
+{{- define "cairn.gatewayEnv" -}}
+{{- $names := .Files.Lines "files/gateway-settings.txt" }}
+{{- $entries := dict }}
+{{- range $name, $value := .Values.env }}
+{{- if and (has $name $names) (not (kindIs "invalid" $value)) }}
+{{- $text := include "cairn.text" $value }}
+{{- if not (contains "$(" $text) }}{{ $_ := set $entries $name $text }}{{ end }}
+{{- end }}
+{{- end }}
+{{- toJson $entries }}
+{{- end }}
+
+{{/* The common fields of storage and gateway containers. Takes (list $ ROLE). It ends in the list of variables. */}}
 {{- define "cairn.container" -}}
-{{ include "cairn.image" . }}
+{{- $root := first . }}
+{{- $values := $root.Values }}
+{{- $inConfigMap := dict -}}
+{{ include "cairn.image" $root }}
 envFrom:
-  - secretRef: {name: {{ required "existingSecret must name a Secret: there are no default keys" .Values.existingSecret | quote }}}
+  - secretRef: {name: {{ required "existingSecret must name a Secret: there are no default keys" $values.existingSecret | quote }}}
+  {{- if eq (last .) "storage" }}
+  {{- $inConfigMap = include "cairn.gatewayEnv" $root | fromJson }}
+  - configMapRef: {name: {{ include "cairn.name" $root }}-gateway-env}
+  {{- end }}
 env:
   {{- /* By name, so that no pod starts without one, makes its own, and prints it. */}}
   {{- range list "CAIRN_CLUSTER_SECRET" "CAIRN_MASTER_KEY" "CAIRN_ROOT_ACCESS_KEY" "CAIRN_ROOT_SECRET_KEY" }}
   - name: {{ . }}
     valueFrom:
-      secretKeyRef: {name: {{ $.Values.existingSecret | quote }}, key: {{ . }}}
+      secretKeyRef: {name: {{ $values.existingSecret | quote }}, key: {{ . }}}
   {{- end }}
   - name: CAIRN_JOIN
-    value: "{{ include "cairn.name" . }}-storage:{{ .Values.ports.rpc }}"
+    value: "{{ include "cairn.name" $root }}-storage:{{ $values.ports.rpc }}"
   - name: CAIRN_METRICS
-    value: "0.0.0.0:{{ .Values.ports.metrics }}"
-  {{- range $name, $value := .Values.env }}
-  {{- if not (kindIs "invalid" $value) }}
+    value: "0.0.0.0:{{ $values.ports.metrics }}"
+  {{- range $name, $value := $values.env }}
+  {{- if not (or (kindIs "invalid" $value) (hasKey $inConfigMap $name)) }}
   - name: {{ $name }}
     value: {{ include "cairn.text" $value | quote }}
   {{- end }}

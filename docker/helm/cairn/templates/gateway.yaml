@@ -13,6 +13,13 @@ spec:
   selector: {{- $labels | nindent 4 }}
   ports:
     - {name: s3, port: {{ .Values.ports.s3 }}}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "cairn.name" . }}-gateway-env
+  labels: {{- $labels | nindent 4 }}
+data: {{ include "cairn.gatewayEnv" . }}
 {{- if $state }}
 ---
 apiVersion: v1
@@ -51,7 +58,7 @@ spec:
             matchLabels: {{- $labels | nindent 14 }}
       containers:
         - name: cairn
-          {{- include "cairn.container" . | nindent 10 }}
+          {{- include "cairn.container" (list . "gateway") | nindent 10 }}
           args:
             - gateway
             - --listen=0.0.0.0:{{ .Values.ports.s3 }}

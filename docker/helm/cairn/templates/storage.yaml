@@ -33,6 +33,9 @@ spec:
   replicas: {{ .Values.storage.replicas }}
   # One after the other, the first would wait for a majority for ever.
   podManagementPolicy: Parallel
+  # With Parallel, a RollingUpdate deletes a pod even if one with a lower ordinal is down, and ignores the disruption
+  # budget. The pod of rollout.yaml replaces them instead.
+  updateStrategy: {type: OnDelete}
   minReadySeconds: 30
   selector:
     matchLabels: {{- $labels | nindent 6 }}
@@ -51,7 +54,7 @@ spec:
       {{- end }}
       containers:
         - name: cairn
-          {{- include "cairn.container" . | nindent 10 }}
+          {{- include "cairn.container" (list . "storage") | nindent 10 }}
             - name: CAIRN_BOOTSTRAP_EXPECT
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: replicas}
