@@ -39,16 +39,17 @@ class Server:
 
     @classmethod
     @contextlib.contextmanager
-    def running(cls):
+    def running(cls, public_port=None):
+        """`public_port` is that of a load balancer in front of `tls_port`."""
         if not cls.installed.exists():
             pytest.skip(f"there is no {cls.installed}")
         with contextlib.ExitStack() as stack:
-            server = cls(stack)
+            server = cls(stack, public_port)
             server.start()
             yield server
 
-    def __init__(self, stack):
-        self.stack, self.seen = stack, []
+    def __init__(self, stack, public_port):
+        self.stack, self.public_port, self.seen = stack, public_port, []
         # Not pytest's, which no other user can enter.
         self.directory = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.authority = Authority(self.directory)
@@ -101,7 +102,7 @@ class Server:
         self.child.wait(240)
 
     def url(self, rest=None, login="cairn", host=HOST, tls=True):
-        scheme, port = (self.scheme, self.tls_port) if tls else (self.kind, self.port)
+        scheme, port = (self.scheme, self.public_port or self.tls_port) if tls else (self.kind, self.port)
         return f"{scheme}://{login}@{host}:{port}{rest or self.rest}"
 
 
@@ -150,6 +151,11 @@ class Nats(Server):
 
 class JetStream(Nats):
     rest, refused = "?subject=events&jetstream=on", {"?subject=other&jetstream=on": "no stream"}
+
+    def create_small_destination(self):
+        """Returns the end of the URL for a destination that cannot hold the event of a long key."""
+        self.ask(lambda streams: streams.add_stream(name="small", subjects=["small"], max_msg_size=2000))
+        return "?subject=small&jetstream=on"
 
 
 class Mosquitto(Server):
@@ -246,6 +252,10 @@ class PostgreSql(Server):
         self.client.run("CREATE TABLE IF NOT EXISTS empty (key text PRIMARY KEY)")
         self.client.run("CREATE TABLE IF NOT EXISTS late (key text PRIMARY KEY REFERENCES empty INITIALLY DEFERRED, value jsonb)")
 
+    def create_small_destination(self):
+        self.client.run("CREATE TABLE small (key varchar(100) PRIMARY KEY, value jsonb)")
+        return "/postgres?table=small"
+
     def rows(self, table):
         exists = self.client.run("SELECT to_regclass(:table)", table=table) != [[None]]
         return self.client.run(f"SELECT * FROM {table} ORDER BY xmin::text::bigint") if exists else []
@@ -308,23 +318,38 @@ class RabbitMq(Server):
         return self.seen
 
 
+def kafka_partition(key):
+    """The partition of a record key among three, by its signed FNV-1a hash."""
+    fnv = 0x811C9DC5
+    for byte in key.encode():
+        fnv = (fnv ^ byte) * 0x01000193 % 2**32
+    return min(fnv, 2**32 - fnv) % 3
+
+
 class Kafka(Server):
     kind, scheme, rest, refused = "kafka", "kafka+tls", "?topic=events&sasl=scram-sha-512", {"?topic=none": "no such topic"}
     installed = KAFKA / "kafka.pom"
+    topic = {"num_partitions": 3, "replication_factor": 1}
 
     def configure(self):
-        controller, self.reader, security = self.reserve_port(), self.reserve_port(), "org.apache.kafka.common.security"
+        self.controller, self.reader = self.reserve_port(), self.reserve_port()
+        return self.configure_node(1, self.reader, self.port, self.tls_port, self.public_port or self.tls_port)
+
+    def configure_node(self, node, reader, port, tls_port, public_port):
+        """Formats a node, and returns its command. The first node is also the controller."""
+        security, plain = "org.apache.kafka.common.security", f"PLAINTEXT://{HOST}:{reader},CLEAR://{HOST}:{port}"
         text = f"""
-            process.roles=broker,controller
-            node.id=1
-            controller.quorum.voters=1@{HOST}:{controller}
+            process.roles=broker{",controller" if node == 1 else ""}
+            node.id={node}
+            controller.quorum.voters=1@{HOST}:{self.controller}
             controller.listener.names=CONTROLLER
-            listeners=PLAINTEXT://{HOST}:{self.reader},CLEAR://{HOST}:{self.port},TLS://{HOST}:{self.tls_port},CONTROLLER://{HOST}:{controller}
+            listeners={plain},TLS://{HOST}:{tls_port}{f",CONTROLLER://{HOST}:{self.controller}" if node == 1 else ""}
+            advertised.listeners={plain},TLS://{HOST}:{public_port}
             listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLEAR:SASL_PLAINTEXT,TLS:SASL_SSL,CONTROLLER:PLAINTEXT
             sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512
             ssl.keystore.type=PEM
             ssl.keystore.location={self.certificate}
-            log.dirs={self.directory}/data
+            log.dirs={self.directory}/data{node}
             log.cleaner.enable=false
             initial.broker.registration.timeout.ms=240000"""
         for listener in ("listener.name.clear", "listener.name.tls"):
@@ -332,14 +357,21 @@ class Kafka(Server):
                 {listener}.plain.sasl.jaas.config={security}.plain.PlainLoginModule required user_cairn="{PASSWORD}";
                 {listener}.scram-sha-512.sasl.jaas.config={security}.scram.ScramLoginModule required;"""
         java = ["java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", f"{KAFKA}/*"]
-        settings, user = self.write("kafka.properties", text), f"SCRAM-SHA-512=[name=cairn,password={PASSWORD}]"
+        settings, user = self.write(f"kafka{node}.properties", text), f"SCRAM-SHA-512=[name=cairn,password={PASSWORD}]"
         self.run(*java, "kafka.tools.StorageTool", "format", "-t", "Y2Fpcm5jYWlybmNhaXJuYw", "-c", settings, "--add-scram", user)
         return [*java, "kafka.Kafka", settings]
 
-    def prepare(self):
+    def create_topic(self, name, settings):
         with contextlib.closing(kafka.KafkaAdminClient(bootstrap_servers=f"{HOST}:{self.reader}")) as admin:
-            if "events" not in admin.list_topics():
-                admin.create_topics({"events": {"num_partitions": 3, "replication_factor": 1}})
+            if name not in admin.list_topics():
+                admin.create_topics({name: settings})
+
+    def create_small_destination(self):
+        self.create_topic("small", self.topic | {"configs": {"max.message.bytes": "2000"}})
+        return "?topic=small&sasl=scram-sha-512"
+
+    def prepare(self):
+        self.create_topic("events", self.topic)
         self.consumer = kafka.KafkaConsumer(bootstrap_servers=f"{HOST}:{self.reader}", auto_offset_reset="earliest")
         self.consumer.assign([kafka.TopicPartition("events", number) for number in range(3)])
         self.stack.callback(self.consumer.close)
@@ -350,9 +382,23 @@ class Kafka(Server):
 
     def records(self):
         for message in sum(self.consumer.poll(200).values(), []):
-            fnv = 0x811C9DC5
-            for byte in json.loads(message.value)["Key"].encode():
-                fnv = (fnv ^ byte) * 0x01000193 % 2**32
-            assert (message.key.decode(), message.partition) == (json.loads(message.value)["Key"], min(fnv, 2**32 - fnv) % 3)
+            key = json.loads(message.value)["Key"]
+            assert (message.key.decode(), message.partition) == (key, kafka_partition(key))
             self.seen.append(record_of(message.value))
         return self.seen
+
+
+class TwoKafkaBrokers(Kafka):
+    """The second broker has the only copy of one partition."""
+
+    partition_of_second = 2
+    topic = {"assignments": {0: [1], 1: [1], partition_of_second: [2]}}
+
+    def start(self):
+        reader, port, tls_port = (self.reserve_port() for _ in range(3))
+        self.second_command = self.configure_node(2, reader, port, tls_port, tls_port)
+        self.start_second()
+        super().start()
+
+    def start_second(self):
+        self.second = self.spawn(*self.second_command)

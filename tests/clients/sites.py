@@ -31,7 +31,7 @@ class Site:
         self.processes = []
         self.s3 = self.client(self.port)
 
-    def client(self, port, keys=None, ca=None, region=REGION):
+    def client(self, port, keys=None, ca=None, region=REGION, **options):
         keys = keys or self.keys
         return boto3.client(
             "s3",
@@ -40,7 +40,7 @@ class Site:
             verify=ca and str(ca),
             aws_access_key_id=keys.access_key,
             aws_secret_access_key=keys.secret_key,
-            config=botocore.config.Config(s3={"addressing_style": "path"}),
+            config=botocore.config.Config(s3={"addressing_style": "path"}, **options),
         )
 
     def add_target(self, name, url, keys, allow="*"):

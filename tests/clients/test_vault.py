@@ -39,7 +39,8 @@ def soon(call):
 
 class Vault:
     def __init__(self, directory):
-        address, self.root = f"127.0.0.1:{free_port()}", secrets.token_hex(8)
+        self.port = free_port()
+        address, self.root = f"127.0.0.1:{self.port}", secrets.token_hex(8)
         self.url, self.ca, self.token = f"https://{address}/v1", directory / "vault-ca.pem", directory / "token"
         flags = [f"-dev-tls-cert-dir={directory}", f"-dev-listen-address={address}", f"-dev-root-token-id={self.root}"]
         with (directory / "vault.log").open("w") as log:
