@@ -48,7 +48,10 @@ groups:
           summary: "No backup has completed in two days, or ever."
 
       - alert: CairnEventsDropped
-        expr: max by (target) (increase(cairn_events_dropped_total[15m])) > 0
+        # Below cluster level 7, the first counter leaves out the events that a target has refused.
+        expr: >
+          max by (target) (increase(cairn_events_dropped_total[15m])) > 0
+          or max by (target) (increase(cairn_events_refused_total[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "Events for {{ $labels.target }} were dropped."

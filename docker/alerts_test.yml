@@ -294,6 +294,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'cairn_events_dropped_total{instance="a",target="hook"}', values: 7x20 9x20}
+      - {series: 'cairn_events_refused_total{instance="a",target="strict"}', values: 0x20 1x20}
       - {series: 'cairn_rpc_certificate_expiry_timestamp_seconds{instance="a"}', values: 86400x40}
       - {series: 'cairn_rpc_certificate_expiry_timestamp_seconds{instance="b"}', values: 8640000x40}
     alert_rule_test:
@@ -303,6 +304,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, target: hook}
             exp_annotations: {summary: "Events for hook were dropped."}
+          - exp_labels: {severity: warning, target: strict}
+            exp_annotations: {summary: "Events for strict were dropped."}
       - alertname: CairnInternalCertificateExpires
         eval_time: 20m
         exp_alerts:
