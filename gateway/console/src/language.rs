@@ -8,15 +8,16 @@ use std::sync::LazyLock;
 use axum::body::Body;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_protocol::error::Code;
-use http::header::{ACCEPT_LANGUAGE, COOKIE, LOCATION, REFERER, SET_COOKIE};
+use http::header::{ACCEPT_LANGUAGE, LOCATION, REFERER, SET_COOKIE};
 use http::{HeaderMap, Response, StatusCode, Uri};
 
+use super::cookies::request_cookies;
 use super::{HOME, is_page};
 
 const TEXTS: &str = include_str!("texts.tsv");
 
-/// The prefix of the cookie that stores the selected language.
-const CHOICE: &str = "cairn-language=";
+/// The name of the cookie that stores the selected language.
+const CHOICE: &str = "cairn-language";
 
 static GERMAN: LazyLock<HashMap<&str, &str>> =
     LazyLock::new(|| TEXTS.lines().filter_map(|line| line.split_once('\t')).collect());
@@ -38,12 +39,10 @@ impl Language {
 
     /// Returns the language from the cookie, or else the best match for `Accept-Language` (RFC 9110, 12.5.4).
     pub fn of(headers: &HeaderMap) -> Self {
-        let items = |name, separator: char| {
-            let lines = headers.get_all(name).into_iter().filter_map(|line| line.to_str().ok());
-            lines.flat_map(move |line| line.split(separator)).map(str::trim)
-        };
-        let chosen = items(COOKIE, ';').find_map(|cookie| Self::from_tag(cookie.strip_prefix(CHOICE)?));
-        let accepted = items(ACCEPT_LANGUAGE, ',').filter_map(|item| {
+        let chosen =
+            request_cookies(headers).filter(|(name, _)| *name == CHOICE).find_map(|(_, tag)| Self::from_tag(tag));
+        let lines = headers.get_all(ACCEPT_LANGUAGE).into_iter().filter_map(|line| line.to_str().ok());
+        let accepted = lines.flat_map(|line| line.split(',')).filter_map(|item| {
             let (tag, weight) = item.split_once(';').unwrap_or((item, "q=1"));
             let weight: f32 = weight.trim().strip_prefix("q=")?.parse().ok()?;
             Some((Self::from_tag(tag.trim()).filter(|_| weight > 0.0)?, weight))
@@ -86,7 +85,7 @@ pub fn switch(tag: &str, headers: &HeaderMap) -> Reply {
     Response::builder()
         .status(StatusCode::SEE_OTHER)
         .header(LOCATION, back.filter(|back| is_page(back)).unwrap_or(HOME))
-        .header(SET_COOKIE, format!("{CHOICE}{tag}; Path={HOME}; Max-Age=31536000; HttpOnly; SameSite=Lax"))
+        .header(SET_COOKIE, format!("{CHOICE}={tag}; Path={HOME}; Max-Age=31536000; HttpOnly; SameSite=Lax"))
         .body(Body::empty())
         .map_err(|_| Code::InternalError.into())
 }

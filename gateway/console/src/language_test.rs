@@ -1,5 +1,7 @@
 use std::collections::BTreeSet;
 
+use http::header::COOKIE;
+
 use super::*;
 
 #[test]
@@ -20,6 +22,7 @@ fn the_choice_counts_more_than_the_browsers_list() {
         ("", "fr, en;q=0.5, de; q=0.8", Language::German),
         ("", "de;q=0", Language::English),
         ("a=b; cairn-language=en", "de", Language::English),
+        ("city=Zürich; cairn-language=en", "de", Language::English),
         ("cairn-language=xx", "de", Language::German),
     ] {
         let headers = [(COOKIE, cookie.parse().unwrap()), (ACCEPT_LANGUAGE, accepted.parse().unwrap())];

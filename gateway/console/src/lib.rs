@@ -8,6 +8,7 @@
 mod administration;
 mod buckets;
 mod confirm;
+mod cookies;
 mod delete;
 mod editor;
 mod exposure;
@@ -34,6 +35,7 @@ pub use self::frame::InMemory;
 
 pub use cairn_gateway_console_calls::call::{ConsoleRequest, read_form};
 
+pub use self::cookies::request_cookies;
 pub use self::form::CSRF_TOKEN;
 pub use self::frame::{asset, login, problem, redirect_page};
 use self::page::{Done, HOME, Page, link, values};

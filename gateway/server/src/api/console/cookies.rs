@@ -1,10 +1,11 @@
 //! The console's cookies.
 
 use axum::body::Body;
+use cairn_gateway_console::request_cookies;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_protocol::error::Code;
 use cairn_storage_base::types::Level;
-use http::header::{COOKIE, ORIGIN, SET_COOKIE};
+use http::header::{ORIGIN, SET_COOKIE};
 use http::{HeaderValue, Response, request};
 
 use crate::state::ServerState;
@@ -75,8 +76,7 @@ impl Cookie {
         // Behind a proxy that is not configured as trusted, the browser may be using TLS without the gateway knowing.
         let prefixes = [Some("__Host-"), (!is_secure(server, head)).then_some("")];
         let of = |prefix: &'static str| {
-            let lines = head.headers.get_all(COOKIE).into_iter().filter_map(|line| line.to_str().ok());
-            let pairs = lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
+            let pairs = request_cookies(&head.headers);
             pairs.filter(move |(name, _)| name.strip_prefix(prefix) == Some(self.name)).map(|(_, value)| value).take(4)
         };
         prefixes.into_iter().flatten().flat_map(of).collect()
