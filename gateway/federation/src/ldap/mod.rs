@@ -3,22 +3,20 @@
 //! Source: RFC 4511 (LDAP), RFC 4515 (filters).
 
 mod filter;
+mod search;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_gateway_protocol::error::{Code, S3Error};
-use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, Scope, SearchEntry};
+use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, LdapResult, SearchEntry};
 use zeroize::Zeroizing;
 
 use self::filter::{fill, name_rules, names};
+use self::search::{Gap, MAX_ENTRIES, SearchOutcome, search, search_all};
 
 /// Timeout for all directory requests of one login together.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The maximum number of LDAP groups per user. A user with more is rejected, because an ignored group might name a
-/// policy with a Deny.
-const MAX_GROUPS: usize = 10_000;
 
 /// The maximum number of login names of one user. Each name costs one directory search.
 const MAX_NAMES: usize = 64;
@@ -134,20 +132,18 @@ impl Directory {
         }
         self.bind_lookup_account(ldap).await?;
         let filter = self.filter_of_groups(ldap, &person, name).await?;
-        let groups = search(ldap, &self.group_base, &filter, &["cn"]).await.map_err(failed("search for groups"))?;
-        if groups.len() > MAX_GROUPS {
-            let problem = format!("{} is in more than {MAX_GROUPS} groups of the directory.", person.dn);
-            return Err(LoginError::Refused(S3Error::with(Code::AccessDenied, problem)));
-        }
+        let groups = search_all(ldap, &self.group_base, &filter, &["cn"]).await.map_err(failed("search for groups"))?;
+        let groups = group_names(groups).map_err(|problem| {
+            tracing::warn!(dn = person.dn, problem, "refused an LDAP login: the user's groups are not all known");
+            let problem = format!("The groups of {} are not all known. {problem}", person.dn);
+            LoginError::Refused(S3Error::with(Code::AccessDenied, problem))
+        })?;
         let folded = |name: &str| name.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
         let login = names(&name_rules(&self.user_filter), person.attrs.values().flatten().map(String::as_str))
             .into_iter()
             .find(|stored| folded(stored) == folded(name))
             .map(str::to_owned);
-        let names =
-            groups.into_iter().flat_map(|group| group.attrs).filter(|(name, _)| name.eq_ignore_ascii_case("cn"));
-        let names: BTreeSet<String> = names.flat_map(|(_, values)| values).collect();
-        Ok(Some(DirectoryUser { dn: person.dn, login, groups: names.into_iter().collect() }))
+        Ok(Some(DirectoryUser { dn: person.dn, login, groups }))
     }
 
     /// Searches for the user entries that match a login name.
@@ -158,7 +154,15 @@ impl Directory {
         attributes: &[&str],
     ) -> Result<Vec<SearchEntry>, LoginError> {
         let found = search(ldap, &self.user_base, &fill(&self.user_filter, name, "%d"), attributes).await;
-        found.map_err(failed("search for the user"))
+        const STEP: &str = "search for the user";
+        match found.map_err(failed(STEP))? {
+            SearchOutcome { gap: Some(Gap::ServerLimit | Gap::TooMany), .. } => {
+                let error = "the search reached a size limit; ldap_user_filter must find one entry".to_owned();
+                Err(LoginError::Directory { step: STEP, error })
+            }
+            // Users behind a referral cannot log in, so they make no name ambiguous.
+            SearchOutcome { entries, gap: None | Some(Gap::Referral(_)) } => Ok(entries),
+        }
     }
 
     /// Returns whether a search for the login name finds the user `dn`.
@@ -235,9 +239,31 @@ fn is_bound(dn: &str, result: Result<LdapResult, LdapError>) -> Result<bool, Log
     }
 }
 
-async fn search(ldap: &mut Ldap, base: &str, filter: &str, attributes: &[&str]) -> Result<Vec<SearchEntry>, LdapError> {
-    let (found, _) = ldap.search(base, Scope::Subtree, filter, attributes.to_vec()).await?.success()?;
-    Ok(found.into_iter().filter(|entry| !entry.is_ref()).map(SearchEntry::construct).collect())
+/// Returns the sorted common names of a user's groups. Fails with the cause and its remedy if one may be missing,
+/// because that group might name a policy with a Deny.
+fn group_names(SearchOutcome { entries, gap }: SearchOutcome) -> Result<Vec<String>, String> {
+    const NARROW: &str = "narrow --ldap-group-base or --ldap-group-filter";
+    if let Some(gap) = gap {
+        return Err(match gap {
+            Gap::ServerLimit => format!(
+                "The search reached a limit of the directory. Raise its size limit for --ldap-bind-dn, or {NARROW}."
+            ),
+            Gap::TooMany => format!("There are more than {MAX_ENTRIES}, so {NARROW}."),
+            Gap::Referral(url) => format!(
+                "The directory refers to {url} for a part of --ldap-group-base, and Cairn follows no referrals. Choose \
+                 a base without referrals."
+            ),
+        });
+    }
+    let mut names = BTreeSet::new();
+    for SearchEntry { dn, attrs, .. } in entries {
+        // Active Directory returns a part of a long attribute under another name, such as `cn;range=0-1499`.
+        let values = attrs.into_iter().find(|(name, values)| name.eq_ignore_ascii_case("cn") && !values.is_empty());
+        let (_, values) =
+            values.ok_or_else(|| format!("{dn} shows no cn. Let --ldap-bind-dn read it, or {NARROW}."))?;
+        names.extend(values);
+    }
+    Ok(names.into_iter().collect())
 }
 
 #[cfg(test)]
