@@ -28,6 +28,8 @@ pub struct Context<'a> {
     facts: Vec<(Cow<'a, str>, Value<'a>)>,
     lookup: Option<Lookup<'a>>,
     open: Vec<&'static str>,
+    /// See [`Self::mark_unknown`].
+    unknown: Vec<String>,
     has_key: Option<fn(&str, &str) -> bool>,
     /// The number of entries in `facts` that are tags of an object.
     object_tags: usize,
@@ -64,6 +66,12 @@ impl<'a> Context<'a> {
     /// could allow is provisionally allowed, and must be evaluated again once they are known.
     pub fn leave_open(&mut self, start: &'static str) {
         self.open.push(start);
+    }
+
+    /// Marks a lowercase condition key as having values that will never be known, which differs from being absent. An
+    /// Allow that depends on the key does not apply, and a Deny does.
+    pub fn mark_unknown(&mut self, key: &str) {
+        self.unknown.push(key.to_owned());
     }
 
     /// Makes the request stand for many: a final `*` in its resource means any text, and an object may have any version
@@ -136,6 +144,12 @@ impl Asked<'_> {
     pub(super) fn is_open<'k>(&self, mut keys: impl Iterator<Item = &'k str>) -> bool {
         let open = &self.context.open;
         !open.is_empty() && keys.any(|key| open.iter().any(|start| key.starts_with(start)) && self.has_key(key))
+    }
+
+    /// Whether one of these condition keys was marked as unknown.
+    pub(super) fn is_unknown<'k>(&self, mut keys: impl Iterator<Item = &'k str>) -> bool {
+        let unknown = &self.context.unknown;
+        !unknown.is_empty() && keys.any(|key| unknown.iter().any(|unknown| unknown == key))
     }
 
     /// Whether one of these condition keys matches several tags of an object, because the tag keys differ only in case.

@@ -17,14 +17,14 @@ impl Statement {
     /// Whether an Allow applies to every resource that `asked` stands for, or a Deny may apply to one.
     pub(super) fn applies_to_every_resource(&self, asked: &Asked) -> bool {
         let is_deny = self.effect == Effect::Deny;
-        let varies = |key: &str| varies(key, asked);
+        let is_undecided = |key: &str| varies(key, asked) || asked.is_unknown(std::iter::once(key));
         // `NotResource` covers all resources if no pattern matches some, and some if no pattern matches all.
         let needs_all = is_deny == self.resources.not;
-        let matches = |pattern: &ArnPattern| match pattern.keys().any(varies) {
+        let matches = |pattern: &ArnPattern| match pattern.keys().any(is_undecided) {
             true => !needs_all,
             false => matches_set(pattern, needs_all, asked),
         };
-        let holds = |condition: &Condition| match condition.keys().any(varies) {
+        let holds = |condition: &Condition| match condition.keys().any(is_undecided) {
             true => is_deny,
             false => condition.holds(asked, self.effect),
         };
@@ -73,6 +73,30 @@ mod tests {
         context.for_every_resource();
         let asked = Asked { principal: &principal, action: "s3:GetObject", resource, context: &context };
         word(policy.evaluate(&asked)) == effect
+    }
+
+    #[test]
+    fn an_unknown_key_satisfies_no_allow_and_avoids_no_deny() {
+        let in_group = r#""Condition": {"ForAnyValue:StringEquals": {"jwt:groups": "a"}}"#;
+        let not_in_group = r#""Condition": {"ForAllValues:StringNotEquals": {"jwt:groups": "a"}}"#;
+        for (effect, elements, expected) in [
+            ("Deny", format!(r#""Resource": "*", {in_group}"#), true),
+            ("Deny", format!(r#""Resource": "arn:aws:s3:::other/*", {in_group}"#), false),
+            ("Deny", r#""Resource": "arn:aws:s3:::b/${jwt:groups}""#.to_owned(), true),
+            ("Allow", format!(r#""Resource": "*", {not_in_group}"#), false),
+            ("Allow", r#""NotResource": "arn:aws:s3:::b/${jwt:groups}""#.to_owned(), false),
+        ] {
+            let statement = format!(r#"{{"Effect": "{effect}", "Action": "*", {elements}}}"#);
+            let policy = policy(&format!(r#"{{"Version": "2012-10-17", "Statement": {statement}}}"#), Kind::Identity);
+            for is_for_every_resource in [false, true] {
+                let (principal, mut context) = (caller("anna"), context(&[]));
+                context.mark_unknown("jwt:groups");
+                context.is_for_every_resource = is_for_every_resource;
+                let resource = "arn:aws:s3:::b/*";
+                let asked = Asked { principal: &principal, action: "s3:GetObject", resource, context: &context };
+                assert_eq!(word(policy.evaluate(&asked)) == effect, expected, "{statement}");
+            }
+        }
     }
 
     #[test]

@@ -67,11 +67,13 @@ impl Statement {
         let variables = || resources.any_of.iter().flat_map(ArnPattern::keys);
         // A variable that resolves to several tags satisfies no Allow, and does not avoid a Deny.
         let about = match () {
+            () if asked.is_unknown(variables()) => !may_be,
             () if asked.is_open(variables()) => may_be,
             () if asked.is_ambiguous(variables()) => !may_be,
             () => resources.cover(matches),
         };
         let holds = |condition: &Condition| match () {
+            () if asked.is_unknown(condition.keys()) => !may_be,
             () if asked.is_open(condition.keys()) => may_be,
             () if asked.is_ambiguous(condition.keys().skip(1)) => !may_be,
             () => condition.holds(asked, self.effect),

@@ -175,7 +175,11 @@ pub(super) fn context<'a>(
     request_context.check_lengths()?;
     let mut context = request_context.context_for(gateway.settings());
     for (key, value) in facts {
-        context.push(key.as_str(), value.as_str());
+        if key == super::request_context::UNKNOWN_KEY {
+            context.mark_unknown(value);
+        } else {
+            context.push(key.as_str(), value.as_str());
+        }
     }
     Ok(context)
 }

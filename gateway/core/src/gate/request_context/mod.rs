@@ -106,6 +106,10 @@ const SERVICE_KEYS: &[&str] = &["aws:sourceaccount", "aws:sourcearn"];
 /// The condition key for the time at which temporary credentials were issued.
 const TOKEN_TIME: &str = "aws:tokenissuetime";
 
+/// The name of a session's fact whose value is a condition key for which the identity provider withheld the values.
+/// Session tokens contain it, so it must not change.
+pub const UNKNOWN_KEY: &str = "cairn:unknown";
+
 /// The identity provider claims that policies can use, in MinIO's spelling, such as `jwt:sub`.
 pub const CLAIMS: &[&str] = &["client_id", "email", "groups", "iss", "name", "preferred_username", "sub", "upn"];
 
@@ -441,7 +445,11 @@ impl RequestContext {
             Version::Id(id) => context.push("s3:versionid", id.clone()),
         }
         for (key, value) in self.session.iter().flat_map(|session| &session.facts) {
-            context.push(key.clone(), value.clone());
+            if key == UNKNOWN_KEY {
+                context.mark_unknown(value);
+            } else {
+                context.push(key.clone(), value.clone());
+            }
         }
         if let Some(signature) = &self.signature {
             let hash = match signature.content {
