@@ -116,6 +116,23 @@ impl KnownKey {
     }
 }
 
+/// An access key that exists, whether or not it can be used.
+pub struct KeyStatus {
+    pub owner: Caller,
+    /// When the access key was created.
+    pub created_ms: u64,
+    /// Why the access key cannot be used, if that is so.
+    pub problem: Option<KeyProblem>,
+}
+
+/// Why an existing access key is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyProblem {
+    Disabled,
+    Expired,
+    UserDisabled,
+}
+
 /// This gateway's cached view of the users.
 pub struct Users {
     client: Client,
@@ -152,6 +169,8 @@ struct Table {
     /// When the last query was sent that confirmed this table to be current.
     confirmed: Instant,
     by_access_key: HashMap<String, Arc<KnownKey>>,
+    /// The user and creation time of each access key that is disabled or whose user is. They authenticate nothing.
+    disabled_keys: HashMap<String, (UserId, u64)>,
     by_id: HashMap<UserId, Caller>,
     by_name: HashMap<String, Caller>,
     disabled: HashSet<UserId>,
@@ -187,17 +206,24 @@ impl Table {
         let rights: HashMap<UserId, UserRights> = rights.into_iter().collect();
         let disabled: HashSet<UserId> =
             rights.iter().filter(|(_, rights)| rights.disabled).map(|(id, _)| *id).collect();
+        let mut disabled_keys = HashMap::new();
         for user in users {
             let caller = Identity::of_user(&user, details(Entity::User, &user.name))
                 .with_rights(library.rights(user.id, rights.get(&user.id)));
             let caller = Arc::new(caller);
             by_id.insert(user.id, caller.clone());
-            if !disabled.contains(&user.id) {
+            if disabled.contains(&user.id) {
+                disabled_keys.insert(user.access_key, (user.id, user.created_ms));
+            } else {
                 let known = KnownKey::new(caller, user.secret_key, user.created_ms, None);
                 by_access_key.insert(user.access_key, Arc::new(known));
             }
         }
-        for key in keys.into_iter().filter(|key| !key.disabled && !disabled.contains(&key.user)) {
+        for key in keys {
+            if key.disabled || disabled.contains(&key.user) {
+                disabled_keys.insert(key.access_key, (key.user, key.created_ms));
+                continue;
+            }
             let Some(caller) = by_id.get(&key.user) else { continue };
             let caller = match key.policy {
                 Some(_) => Arc::new(caller.with_rights(caller.rights().narrowed_by(&key))),
@@ -226,6 +252,7 @@ impl Table {
             generation,
             confirmed,
             by_access_key,
+            disabled_keys,
             by_id,
             by_name,
             disabled,
@@ -272,6 +299,19 @@ impl Users {
             return Err(Code::ServiceUnavailable.into());
         }
         Ok(self.lookup(find).await?.filter(|known| known.is_unexpired(now_ms())))
+    }
+
+    /// Describes an access key for the logs. Returns `None` if the cached user table does not have it. Never waits.
+    pub fn key_status(&self, access_key: &str) -> Option<KeyStatus> {
+        let state = self.shared.state.borrow();
+        let table = state.table.as_ref()?;
+        if let Some(known) = table.by_access_key.get(access_key) {
+            let problem = (!known.is_unexpired(now_ms())).then_some(KeyProblem::Expired);
+            return Some(KeyStatus { owner: known.caller.clone(), created_ms: known.created_ms, problem });
+        }
+        let (user, created_ms) = *table.disabled_keys.get(access_key)?;
+        let problem = if table.disabled.contains(&user) { KeyProblem::UserDisabled } else { KeyProblem::Disabled };
+        Some(KeyStatus { owner: table.by_id.get(&user)?.clone(), created_ms, problem: Some(problem) })
     }
 
     /// Looks up a user by id. A user created through another gateway may be unknown for up to one second.

@@ -3,6 +3,7 @@
 
 mod file;
 mod notes;
+mod pasted_secrets;
 mod queue;
 mod search;
 mod subjects;
@@ -30,12 +31,13 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 pub use self::notes::{Deleted, Notes};
+pub use self::pasted_secrets::access_key_in_path;
 use self::queue::Queue;
 use self::search::Source;
 pub(crate) use self::search::{Cursor, Found};
 pub use self::subjects::Subject;
 pub use self::trail::End;
-pub use self::trail::Trail;
+pub use self::trail::{RejectedCaller, Trail};
 
 /// Maximum number of bytes passed to a sink at once, unless a single line is longer.
 const BATCH_LEN: usize = 1 << 20;

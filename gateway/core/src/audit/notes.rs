@@ -11,6 +11,8 @@ pub struct Notes {
     pub deleted: Vec<Deleted>,
     /// The size of a copy's source in bytes, once the source has been opened.
     pub source_len: Option<u64>,
+    /// The ARN of the owner of credentials that were rejected because they are disabled or have expired.
+    pub rejected_arn: Option<String>,
 }
 
 /// One entry of a DeleteObjects request: the object key and version as the client named them, and any error.

@@ -22,6 +22,7 @@ use http::{HeaderMap, HeaderValue, Method, header};
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use super::pasted_secrets::{RecordedNames, mask};
 use super::{Inner, Subject};
 use crate::audit::notes::{Deleted, Notes};
 use crate::identity::Identity;
@@ -59,7 +60,7 @@ struct Entry {
     #[serde(skip_serializing_if = "is_default")]
     user_agent: String,
     /// The access key that the request presented, if such a key exists. `user` and `arn` are set as well if the
-    /// signature was valid.
+    /// signature was valid, or if the credentials are disabled or have expired.
     #[serde(skip_serializing_if = "is_default")]
     access_key: String,
     /// The fingerprint of the client certificate that was used instead of a signature.
@@ -102,6 +103,25 @@ struct Entry {
     /// Whether the response ended before all of it was sent.
     #[serde(skip_serializing_if = "is_default")]
     cut_off: bool,
+    /// Whether `because` explains why the credentials were rejected.
+    #[serde(skip)]
+    is_rejected: bool,
+    /// The access key in the request's path, if it exists.
+    #[serde(skip)]
+    existing_key: String,
+}
+
+/// The owner of credentials that no longer work. A field is empty if it is unknown.
+#[derive(Default)]
+pub struct RejectedCaller {
+    pub user: String,
+    pub arn: String,
+}
+
+impl From<&Identity> for RejectedCaller {
+    fn from(identity: &Identity) -> Self {
+        Self { user: identity.name.clone(), arn: identity.arn().to_owned() }
+    }
 }
 
 /// The facts for the audit line that are known once the response has ended.
@@ -198,6 +218,11 @@ impl Trail {
         self.note(|entry| access_key.clone_into(&mut entry.access_key));
     }
 
+    /// Records that the access key in the request's path exists, so that it need not be masked.
+    pub fn path_has_existing_key(&self, access_key: &str) {
+        self.note(|entry| access_key.clone_into(&mut entry.existing_key));
+    }
+
     /// Records the fingerprint of the request's client certificate.
     #[inline]
     pub fn certified(&self, fingerprint: &str) {
@@ -210,6 +235,28 @@ impl Trail {
             caller.name.clone_into(&mut entry.user);
             caller.arn().clone_into(&mut entry.arn);
         });
+    }
+
+    /// Records the owner of credentials that no longer work, and the cause. The signature has not been verified.
+    pub fn rejected(&self, caller: RejectedCaller, cause: String) {
+        if let Some(notes) = &self.1 {
+            notes.lock().rejected_arn = Some(caller.arn.clone());
+        }
+        self.note(|entry| {
+            (entry.user, entry.arn) = (caller.user, caller.arn);
+            (entry.is_rejected, entry.allowed, entry.because) = (true, Some(false), cause);
+        });
+    }
+
+    /// Returns the cause that [`Self::rejected`] recorded.
+    pub fn rejection_cause(&self) -> Option<String> {
+        let entry = &self.0.as_ref()?.lock().entry;
+        entry.is_rejected.then(|| entry.because.clone())
+    }
+
+    /// Masks the request's names that may be secrets in `text`, as the audit line does in its own fields.
+    pub fn mask_secrets(&self, text: &str) -> String {
+        mask(text, &self.0.as_ref().map(|noted| noted.lock().entry.suspected_secrets()).unwrap_or_default())
     }
 
     /// Makes this trail, and later clones of it, collect the facts that access logs need. Returns the shared notes.
@@ -339,6 +386,7 @@ impl Trail {
         let failed_keys = noted
             .failed_keys
             .map(|(code, count)| format!("{count} of its keys failed, the first with {}", code.as_str()));
+        let secrets = entry.suspected_secrets();
         (!noted.is_forgotten).then(|| TracedRequest {
             time: entry.time.clone(),
             id: entry.request_id.clone(),
@@ -347,8 +395,8 @@ impl Trail {
             access_key: text(&entry.access_key),
             method: entry.method.clone(),
             operation: entry.operation.to_owned(),
-            bucket: entry.bucket.clone(),
-            key: entry.key.clone(),
+            bucket: mask(&entry.bucket, &secrets),
+            key: mask(&entry.key, &secrets),
             source: text(entry.source.split('?').next().unwrap_or_default()),
             status: entry.status,
             error: text(entry.error),
@@ -377,7 +425,19 @@ impl Drop for SharedEntry {
 }
 
 impl Entry {
-    fn into_line(self) -> Bytes {
+    fn suspected_secrets(&self) -> Vec<String> {
+        let Self { bucket, key, subjects, existing_key, error, .. } = self;
+        let has_succeeded = error.is_empty() && self.status.is_some_and(|status| status < 400);
+        RecordedNames { bucket, key, subjects, existing_key, has_succeeded, error }.suspected_secrets()
+    }
+
+    fn into_line(mut self) -> Bytes {
+        let secrets = self.suspected_secrets();
+        if !secrets.is_empty() {
+            for text in [&mut self.bucket, &mut self.key].into_iter().chain(self.subjects.values_mut()) {
+                *text = mask(text, &secrets);
+            }
+        }
         // Serializing numbers and strings cannot fail.
         let mut line = serde_json::to_vec(&self).unwrap_or_default();
         line.push(b'\n');

@@ -75,6 +75,8 @@ pub struct Ended {
     pub version: Option<String>,
     /// Whether the request was allowed only because of an ACL.
     pub by_acl: bool,
+    /// The requester, if its credentials are disabled or have expired.
+    pub rejected_arn: Option<String>,
     /// The operation name, if the line describes one step of the request, such as one key of DeleteObjects or the read
     /// of a copy's source. Such a line omits the HTTP-level fields.
     pub step: Option<&'static str>,
@@ -108,7 +110,8 @@ pub fn write(seen: &Seen, ended: &Ended, owner: &str) -> Vec<u8> {
         Some("REST-QUERY-STRING") => "QueryString",
         _ => "-",
     };
-    let requester = seen.caller.as_ref().map(|caller| caller.arn()).filter(|arn| !arn.is_empty());
+    let requester = seen.caller.as_ref().map(|caller| caller.arn()).or(ended.rejected_arn.as_deref());
+    let requester = requester.filter(|arn| !arn.is_empty());
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
     let mut line = String::with_capacity(512);
     let _ = write!(

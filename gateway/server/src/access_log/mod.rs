@@ -93,7 +93,8 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        let Notes { by_acl, deleted, source_len } = std::mem::take(&mut *self.notes.lock());
+        let Notes { by_acl, deleted, source_len, rejected_arn } = std::mem::take(&mut *self.notes.lock());
+        self.ended.rejected_arn = rejected_arn;
         if let Some(bucket) = self.log.take().and_then(|log| log.bucket(&self.gateway, &self.seen.bucket)) {
             self.write(&bucket, by_acl);
             for Deleted { key, version, error } in deleted {

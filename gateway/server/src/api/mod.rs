@@ -17,6 +17,7 @@ use std::convert::Infallible;
 
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use cairn_gateway_core::audit::access_key_in_path;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_core::routing::extract::extension;
 use cairn_gateway_core::settings::Settings;
@@ -103,6 +104,12 @@ async fn dispatch(request: Request) -> Reply {
     if api != Api::Website && !s3::is_control(&target, &head.headers) {
         // Those two have another target, which they record themselves.
         exchange.trail().about(&head.method, &target);
+    }
+    if api == Api::Admin
+        && let Some(access_key) = access_key_in_path(&target.key)
+        && exchange.server.gateway.users().key_status(access_key).is_some()
+    {
+        exchange.trail().path_has_existing_key(access_key);
     }
     match api {
         Api::Website => exchange.facts().error_format = ErrorFormat::Html,

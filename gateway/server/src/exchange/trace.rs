@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_gateway_admin_types::trace::{Phases, SlowestDisk, TracedRequest};
+use cairn_gateway_core::audit::access_key_in_path;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::Operation;
@@ -16,9 +17,9 @@ const MAX_MESSAGE_LEN: usize = 500;
 
 pub(super) fn publish(gateway: &Gateway, facts: &Facts, breakdown: &Breakdown, last_failure: Option<String>) {
     let Some(mut request) = facts.trail.for_trace() else { return };
-    request.reason = reason(facts, &request, last_failure);
+    // The client's error says that a disabled or expired key does not exist.
+    request.reason = facts.trail.rejection_cause().or_else(|| reason(facts, &request, last_failure));
     name_unparsed_target(&mut request, &facts.resource);
-    mask_access_key(&mut request);
     let microseconds = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
     let time = |phase| microseconds(breakdown.of(phase));
     gateway.tracer().publish(TracedRequest {
@@ -50,8 +51,8 @@ fn reason(facts: &Facts, request: &TracedRequest, last_failure: Option<String>) 
         return None;
     }
     let error = facts.error.clone().or_else(|| facts.trail.page_error());
-    let message =
-        error.as_ref().map(|error| safe_message(facts, error).chars().take(MAX_MESSAGE_LEN).collect::<String>());
+    let message = error.as_ref().map(|error| facts.trail.mask_secrets(&safe_message(facts, error)));
+    let message = message.map(|message| message.chars().take(MAX_MESSAGE_LEN).collect::<String>());
     // A failed call explains only a server error or a cut response. Other requests have got past it.
     let is_server_error = error.is_some_and(|error| error.code.status().is_server_error());
     let failure = last_failure.filter(|_| is_server_error || facts.interruption.is_some());
@@ -84,21 +85,11 @@ fn name_unparsed_target(request: &mut TracedRequest, path: &str) {
     if request.method.is_empty() {
         let path: String = path.chars().skip(1).take(MAX_MESSAGE_LEN).collect();
         let (bucket, key) = path.split_once('/').unwrap_or((&path, ""));
-        (request.bucket, request.key) = (bucket.to_owned(), key.to_owned());
-    }
-}
-
-/// Hides the access key in the path of a failed admin request, because a secret key may have been given in its place.
-fn mask_access_key(request: &mut TracedRequest) {
-    let routes = ["admin/v1/keys/", "admin/v1/site/keys/", "admin/v1/site/secrets/"];
-    if request.bucket == "_cairn"
-        && request.reason.is_some()
-        && let Some(route) = routes.into_iter().find(|route| request.key.starts_with(route))
-    {
-        request.key = format!("{route}*");
-        if request.error.as_deref() != Some(Code::AccessDenied.as_str()) {
-            // The message may repeat the key.
-            request.reason = request.error.clone().or(request.reason.take());
-        }
+        // A secret key may have been given in the place of an access key.
+        let key = match access_key_in_path(key).filter(|name| bucket == "_cairn" && !name.is_empty()) {
+            Some(name) => key.replace(name, "*"),
+            None => key.to_owned(),
+        };
+        (request.bucket, request.key) = (bucket.to_owned(), key);
     }
 }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_core::audit::Trail;
+use cairn_gateway_core::audit::{RejectedCaller, Trail};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Caller;
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -62,6 +62,9 @@ pub(in crate::api) async fn user(
         None => return Err(Code::ServiceUnavailable.into()),
         found => found,
     };
+    if let Some((caller, true)) = &found {
+        trail.rejected(RejectedCaller::from(&**caller), "the client certificate belongs to a disabled user".to_owned());
+    }
     // Reject root: policies do not restrict root, so the CA's operator would gain control of the cluster.
     let (caller, _) = found.filter(|(caller, is_disabled)| !is_disabled && !caller.is_root()).ok_or_else(nobody)?;
     trail.signed_by(&caller);
