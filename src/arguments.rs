@@ -333,15 +333,18 @@ pub enum Config {
     /// Deleted data keeps its space for `gc-grace` (24h), or for `gc-pressure-grace` (1h, the minimum) once a disk's
     /// usage reaches `gc-pressure` (90%) of the space outside its reserve. A `gc-grace`
     /// below an hour can lose data, and is only for tests.
+    ///
+    /// With `own-buckets` off, every user but root needs a policy that allows `s3:CreateBucket`. Users keep their
+    /// rights in the buckets that they own.
     Set {
         /// `failures`, `placement`, `redundancy`, `gc-grace`, `gc-pressure`, `gc-pressure-grace`, `history-window`,
-        /// `out-after`, `dedup`, `average-chunk`, `compression` or `minio-defaults`.
+        /// `out-after`, `dedup`, `average-chunk`, `compression`, `minio-defaults` or `own-buckets`.
         #[arg(value_name = "NAME")]
         name: String,
         /// For `failures`, 1 or 2. For `placement`, ranges. For `redundancy`, copies or a scheme such as 4+2. For
         /// `gc-pressure`, a disk usage threshold such as 90%, or off. For `dedup`, `average-chunk` and `compression`, a
         /// value as for `cairn bucket set`; encrypted objects are neither deduplicated nor compressed. Otherwise a
-        /// duration such as 12h; `history-window` may also be off. `minio-defaults` is on or off.
+        /// duration such as 12h; `history-window` may also be off. `minio-defaults` and `own-buckets` are on or off.
         value: String,
         #[command(flatten)]
         confirmation: Confirmation,

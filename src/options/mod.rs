@@ -528,7 +528,7 @@ pub struct SettingArgs {
 
     /// Base DN of group searches [default: same as --ldap-user-base]
     ///
-    /// A user gets the policies that have the same names as the user's groups.
+    /// A user gets the policies that are named after the user's groups.
     #[arg(long, env = "CAIRN_LDAP_GROUP_BASE", value_name = "DN", help_heading = section::LDAP)]
     pub ldap_group_base: Option<String>,
 

@@ -8,6 +8,7 @@ import requests
 
 from conftest import Keys
 from expect import error
+from test_iam import client_of
 from test_secrets import Store
 
 FIELDS = re.compile(r'\[[^]]*\]|"[^"]*"|\S+')
@@ -47,6 +48,10 @@ def lines(s3, prefix, count, bucket="logs"):
 
 
 def test_each_request_is_a_line_in_the_format_of_s3(s3, store):
+    iam = client_of(store.service, "iam", store.root)
+    leaver = iam.create_user(UserName="leaver")["User"]["Arn"]
+    key = iam.create_access_key(UserName="leaver")["AccessKey"]
+    iam.update_access_key(UserName="leaver", AccessKeyId=key["AccessKeyId"], Status="Inactive")
     log_to(s3, "simple/")
     s3.put_object(Bucket="source", Key="a b", Body=b"12345")
     s3.get_object(Bucket="source", Key="a b", Range="bytes=1-2")["Body"].read()
@@ -54,7 +59,9 @@ def test_each_request_is_a_line_in_the_format_of_s3(s3, store):
         s3.get_object(Bucket="source", Key="none")
     url = s3.generate_presigned_url("get_object", {"Bucket": "source", "Key": "a b"})
     assert requests.get(url, headers={"User-Agent": 'x" 200 "'}).status_code == 200
-    keys, found = lines(s3, "simple/", 4)
+    with error("InvalidAccessKeyId", 403):
+        store.service.client(Keys(key["AccessKeyId"], key["SecretAccessKey"])).get_object(Bucket="source", Key="a b")
+    keys, found = lines(s3, "simple/", 5)
     assert all(re.fullmatch(r"simple/\d{4}-\d\d-\d\d-\d\d-\d\d-\d\d-[0-9A-F]{16}", key) for key in keys)
     assert all(len(fields) == 26 and fields[1] == "source" for fields in found), found
     told = {(fields[6], fields[7], fields[9], fields[10]): fields for fields in found}
@@ -63,6 +70,7 @@ def test_each_request_is_a_line_in_the_format_of_s3(s3, store):
     part = told[("REST.GET.OBJECT", "a%20b", "206", "-")]
     assert (part[11], part[12]) == ("2", "5"), "what was sent, and how long the object is"
     assert ("REST.GET.OBJECT", "none", "404", "NoSuchKey") in told
+    assert told[("REST.GET.OBJECT", "a%20b", "403", "InvalidAccessKeyId")][4] == leaver
     presigned = told[("REST.GET.OBJECT", "a%20b", "200", "-")]
     assert presigned[21] == "QueryString" and url.split("X-Amz-Signature=")[1] not in " ".join(presigned)
 

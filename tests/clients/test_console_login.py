@@ -27,6 +27,7 @@ def provider():
     users = [
         oidc_provider_mock.User(sub="u-1", claims={"policy": "readwrite", "preferred_username": "bob"}),
         oidc_provider_mock.User(sub="admin", claims={"policy": "lists-users"}),
+        oidc_provider_mock.User(sub="distributed", claims={"_claim_names": {"policy": "src1"}}),
         oidc_provider_mock.User(sub="carla", claims={}),
         oidc_provider_mock.User(sub="large", claims={"policy": "readwrite", "groups": ["g" * 13_000]}),
         oidc_provider_mock.User(sub="grouped", claims={"policy": "readwrite", "groups": [str(uuid.uuid4()) for _ in range(200)]}),
@@ -130,12 +131,29 @@ def test_a_login_begun_at_one_gateway_ends_at_another_and_only_once(store, gatew
     assert not again.ok and not again.cookies
 
 
+def test_the_cookies_of_other_applications_block_no_login(store):
+    url = store.gateway.url
+
+    def cookies(jar):
+        own = "; ".join(f"{name}={value}" for name, value in jar.items())
+        return {"cookie": "city=Zürich; ".encode() + own.encode() + b"; latin=\xfc"}
+
+    client, back = at_provider(url, {"sub": "u-1"})
+    form = {"access_key": store.root.access_key, "secret_key": store.root.secret_key}
+    for login in [
+        requests.post(f"{url}{HOME}/login", data=form, headers={"origin": url}, allow_redirects=False),
+        requests.get(back, headers=cookies(client.cookies)),
+    ]:
+        assert requests.get(f"{url}{HOME}/objects?bucket=photos", headers=cookies(login.cookies)).status_code == 200
+
+
 def test_what_the_provider_does_not_vouch_for_is_no_login(gateway):
     url = gateway()
     for form, nonce, said in [
         ({"sub": "u-1"}, "nonce=x", "not valid for this login"),
         ({"sub": "carla"}, "nonce=", "no usable policy"),
         ({"sub": "large"}, "nonce=", "fit into the login cookie"),
+        ({"sub": "distributed"}, "nonce=", "put it into the token"),
         ({"action": "deny"}, "nonce=", "did not let you in"),
     ]:
         client, back = at_provider(url, form, lambda asked: asked.replace("nonce=", nonce))

@@ -5,6 +5,7 @@ Status, headers and bodies are compared after ids and times are masked. `EXPECTE
 
 import collections
 import contextlib
+import dataclasses
 import json
 import re
 
@@ -50,6 +51,25 @@ LISTING_HEAD = re.compile(r"<(Name|Bucket)>.*?(?=<IsTruncated>)")
 LISTING_CHANGE = "Listings have their elements in S3's order"
 EMPTY_NEXT_MARKERS = "<NextKeyMarker></NextKeyMarker><NextUploadIdMarker></NextUploadIdMarker>"
 
+# Text that responses have gained, by the phrase of the changelog about it.
+ADDED_TEXT = {
+    "own-buckets": re.compile(r'own-buckets, |,"own_buckets":true'),
+    "S3 Users": re.compile(r" For an LDAP or OpenID Connect group of this name, name the policy [^ ]+\."),
+}
+
+# The paths whose end this release masks in the audit log, by error, and the phrase of the changelog about that.
+KEY_PATH = r"admin/v1/(?:keys|site/keys|site/secrets)/"
+USER_PATH = r"admin/v1/(?:users|user-quota|site/users)/"
+MASKED_PATHS = {"AccessDenied": KEY_PATH, "MethodNotAllowed": f"{KEY_PATH}|{USER_PATH}"}
+MASKING_CHANGE = "audit log masks"
+
+
+def with_masked_path(line):
+    """An audit line of the previous release, as this one must write it."""
+    route = MASKED_PATHS.get(line.get("error"))
+    found = route and re.fullmatch(f"({route})(.*?)(/(?:enable|keys|secret|verify))?", line.get("key", ""))
+    return line | {"key": f"{found[1]}*{found[3] or ''}"} if found and len(found[2].encode()) >= 8 else line
+
 
 def is_expected(request, old, new):
     path = getattr(request, "target", "").replace("%2F", "/").removeprefix("/_cairn/")
@@ -70,6 +90,16 @@ def comparable(request, response, is_measured):
         headers = [re.sub(r"^content-length: \d+", "content-length: *", line) for line in headers]
     masked = sorted(MASK.sub("*", line) for line in headers)
     return response.status, response.continued, masked, "" if is_opaque else MASK.sub("*", body)
+
+
+def without_added_text(response):
+    body = response.body.decode(errors="surrogateescape")
+    for pattern in ADDED_TEXT.values():
+        body = pattern.sub("", body)
+    body = body.encode(errors="surrogateescape")
+    length = ("content-length", str(len(response.body)))
+    headers = [("content-length", str(len(body))) if header == length else header for header in response.headers]
+    return dataclasses.replace(response, body=body, headers=headers)
 
 
 def difference(request, old, new):
@@ -102,7 +132,7 @@ class Pair:
         for request, new_request in zip(requests, new_requests or requests, strict=True):
             old, new = send(self.ports[0], request), send(self.ports[1], new_request)
             self.statuses[old.status] += 1
-            found = difference(request, old, new)
+            found = difference(request, old, without_added_text(new))
             if found and is_expected(request, old.status, new.status):
                 self.excepted_ids |= {dict(response.headers)["x-amz-request-id"] for response in (old, new)}
             elif found:
@@ -116,6 +146,8 @@ class Pair:
             server.stop()
             lines = [json.loads(line) for line in (server.log.parent / "audit").read_text().splitlines()]
             lines = [line for line in lines if line["request_id"] not in self.excepted_ids]
+            if server is self.servers[0]:
+                lines = map(with_masked_path, lines)
             # The sizes of responses are compared with their headers.
             lines = [line | {"duration_us": 0, "sent": 0} for line in lines]
             yield collections.Counter(MASK.sub("*", json.dumps(line)) for line in lines)
@@ -197,4 +229,5 @@ def test_a_port_of_its_own_for_the_console_responds_alike(tmp_path):
 def test_the_changelog_lists_each_expected_difference():
     changelog = " ".join((TOP / "CHANGELOG.md").read_text().split())
     assert LISTING_CHANGE in changelog
+    assert [phrase for phrase in [*ADDED_TEXT, MASKING_CHANGE] if phrase not in changelog] == []
     assert [phrase for phrase, *_ in EXPECTED if phrase not in changelog] == []

@@ -8,9 +8,10 @@ import uuid
 
 import pytest
 
+from account import Account, statement
 from conftest import BINARY, Keys, Service
 from expect import error
-from tools import before_expiry
+from tools import before_expiry, run as run_program
 
 
 @pytest.fixture
@@ -36,8 +37,7 @@ def someone(cluster):
 def file(tmp_path):
     def write(effect, action, resource="arn:aws:s3:::*"):
         path = tmp_path / uuid.uuid4().hex
-        statement = {"Effect": effect, "Action": action, "Resource": resource}
-        path.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        path.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement(effect, action, resource)]}))
         return str(path)
 
     return write
@@ -283,3 +283,43 @@ def test_users_and_groups_attach_and_detach_one_thing_at_a_time(cairn, someone):
     for both in (["user", "attach", name, "--group", group], ["group", "attach", group, name]):
         assert "cannot be used with" in cairn(*both, "--policy", "readonly", ok=False)
     cairn("group", "remove", group)
+
+
+def test_a_user_without_own_buckets_creates_one_only_with_a_policy(cairn, service):
+    user = cairn("user", "add", unique("reader"), "--no-own-buckets")
+    assert user["own_buckets"] is False
+    s3, bucket = service.client(Keys(user["access_key"], user["secret_key"])), unique("own")
+    cairn("policy", "attach", "readonly", "--user", user["name"])
+    with error("AccessDenied", 403):
+        s3.create_bucket(Bucket=bucket)
+    cairn("policy", "attach", "readwrite", "--user", user["name"])
+    s3.create_bucket(Bucket=bucket)
+    s3.delete_bucket(Bucket=bucket)
+
+
+def test_the_right_to_create_buckets_is_announced_and_can_be_turned_off_for_all_users(tmp_path, request):
+    account = Account(tmp_path)
+    request.addfinalizer(account.server.kill)
+    root = {"CAIRN_ROOT_ACCESS_KEY": account.root.access_key, "CAIRN_ROOT_SECRET_KEY": account.root.secret_key}
+
+    def cairn(*arguments):
+        return run_program(BINARY, *arguments, "--endpoint", account.url, env=os.environ | root).stdout
+
+    printed = cairn("user", "add", "anna")
+    assert "can create buckets and fill them" in printed and "`cairn config set own-buckets off`" in printed
+    name, keys = account.user(attached="readonly")
+    s3 = account.s3(keys)
+    s3.create_bucket(Bucket="before")
+
+    assert "own-buckets        off\n" in cairn("config", "set", "own-buckets", "off")
+    assert "only if a policy allows it" in cairn("user", "add", "ben")
+    with error("AccessDenied", 403):
+        s3.create_bucket(Bucket="after")
+    s3.put_object(Bucket="before", Key="k", Body=b"x")
+    assert [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]] == ["before"]
+    account.s3().create_bucket(Bucket="of-root")
+    account.set_policy(name, statement("Allow", "s3:CreateBucket", "arn:aws:s3:::after"))
+    s3.create_bucket(Bucket="after")
+
+    cairn("config", "set", "own-buckets", "on")
+    s3.create_bucket(Bucket="again")

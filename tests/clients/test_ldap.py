@@ -4,6 +4,8 @@ import contextlib
 import json
 import os
 import pathlib
+import re
+import shlex
 import socket
 import subprocess
 import sys
@@ -15,12 +17,13 @@ import requests
 from minio import Minio
 from minio.credentials import LdapIdentityProvider
 
-from conftest import free_port
+from conftest import BINARY, free_port
 from expect import error
+from pages import DOCS
 from pki import Authority
-from test_iam import client_of
+from test_iam import client_of, document
 from test_secrets import Store
-from tools import eventually, wait_for_log
+from tools import eventually, run, wait_for_log
 
 UNPACKED = pathlib.Path(f"{sys.prefix}-slapd")
 BASE = "dc=example,dc=org"
@@ -104,18 +107,19 @@ PEOPLE = """
 
 
 @contextlib.contextmanager
-def slapd(path, more=""):
-    """The URL of a server with these further lines of configuration."""
+def slapd(path, more="", entries=(), base=BASE):
+    """The URL of a server with these further lines of configuration and further entries, whose suffix is `base`."""
     if not UNPACKED.exists():
         pytest.skip("slapd is not installed")
     (path / "data").mkdir()
-    (path / "slapd.conf").write_text(textwrap.dedent(CONFIGURATION.format(root=UNPACKED, directory=path, more=more)))
-    (path / "people.ldif").write_text(textwrap.dedent(PEOPLE).lstrip())
+    configuration = textwrap.dedent(CONFIGURATION.format(root=UNPACKED, directory=path, more=more))
+    (path / "slapd.conf").write_text(configuration.replace(BASE, base))
+    (path / "people.ldif").write_text("\n".join([textwrap.dedent(PEOPLE).lstrip(), *entries]).replace(BASE, base))
     libraries = [*UNPACKED.glob("usr/lib/*-linux-gnu*"), UNPACKED / "usr/lib/ldap"]
     environment = os.environ | {"LD_LIBRARY_PATH": ":".join(map(str, libraries))}
     configured = ["-f", str(path / "slapd.conf")]
     server = UNPACKED / "usr/sbin/slapd"
-    subprocess.run([server, "-Ta", *configured, "-l", str(path / "people.ldif")], env=environment, check=True)
+    subprocess.run([server, "-Ta", "-q", *configured, "-l", str(path / "people.ldif")], env=environment, check=True)
     port = free_port()
     child = subprocess.Popen([server, "-d0", *configured, "-h", f"ldap://127.0.0.1:{port}"], env=environment)
     try:
@@ -285,3 +289,67 @@ def test_policies_see_the_login_name_as_the_directory_spells_it(directory, start
     assert client.get_object("homes", "bert").read() == b"x"
     with pytest.raises(Exception, match="AccessDenied"):
         client.get_object("homes", "anna")
+
+    # The directory accepts this spelling, but Cairn cannot tell which of the user's names it stands for.
+    wide = "\N{FULLWIDTH LATIN SMALL LETTER A}nna"
+    provider = LdapIdentityProvider(store.service.url, wide, "annas password")
+    client = Minio(store.service.url.removeprefix("http://"), credentials=provider, secure=False, region="us-east-1")
+    with pytest.raises(Exception, match="AccessDenied"):
+        client.get_object("homes", "anna")
+    homes = document("Allow", "s3:PutObject", "arn:aws:s3:::homes/${ldap:username}")
+    client_of(store.service, "iam", store.root).create_policy(PolicyName="cooks", PolicyDocument=homes)
+    assert "as the directory spells it" in ask(store, wide, "annas password").text
+
+
+def unit(name):
+    return f"dn: ou={name},{BASE}\nobjectClass: organizationalUnit\nou: {name}\n"
+
+
+def person(name):
+    attributes = f"objectClass: inetOrgPerson\nuid: {name}\ncn: {name}\nsn: {name}\nuserPassword: secret\n"
+    return f"dn: uid={name},ou=people,{BASE}\n{attributes}"
+
+
+def group(name, *members):
+    attributes = "".join(f"member: uid={member},ou=people,{BASE}\n" for member in members)
+    return f"dn: cn={name},ou=groups,{BASE}\nobjectClass: groupOfNames\ncn: {name}\n{attributes}"
+
+
+def test_the_command_of_the_guide_finds_all_groups_or_says_why_not(tmp_path):
+    base, guide = "dc=example,dc=com", (DOCS / "guide/access.md").read_text()
+    entries = [unit("people"), unit("groups"), *map(person, ["spaced", "paged", "beyond", "hidden", "alone"])]
+    entries += [group(f"g{number}", "beyond", *["paged"] * (number < 500)) for number in range(600)]
+    entries += [group("S3 Users", "spaced", "paged", "beyond", "hidden"), group("unreadable", "hidden")]
+    # Without pages, the limit is OpenLDAP's default of 500.
+    more = ["sizelimit size.prtotal=600", f'access to dn="cn=unreadable,ou=groups,{BASE}" attrs=cn by * none']
+    store = Store(tmp_path)
+    store.disks = store.disks[:1]
+    store.environment["CAIRN_LDAP_BIND_PASSWORD"] = "looks people up"
+    with slapd(tmp_path, "\n    ".join(more), entries, base) as url, contextlib.ExitStack() as stack:
+        stack.callback(store.stop)
+        flags = re.search(r"cairn server DIR\.\.\. (--ldap-url .*)", guide.replace("\\\n", ""))[1]
+        store.service = store.start(*shlex.split(flags.replace("ldaps://ldap.example.com", url)))
+        (tmp_path / "policy.json").write_text(document("Allow", "s3:GetObject"))
+
+        def set_policy(name, ok):
+            command = [BINARY, "policy", "set", name, tmp_path / "policy.json", "--endpoint", store.service.url]
+            return run(*command, env=os.environ | store.environment, ok=ok)
+
+        set_policy("S3+Users", ok=True)
+        for name, expected in [
+            ("spaced", "<Credentials>"),
+            ("paged", "<Credentials>"),
+            ("beyond", "Raise its size limit"),
+            ("hidden", "shows no cn"),
+            ("alone", "Check --ldap-group-base"),
+        ]:
+            assert expected in ask(store, name, "secret").text, name
+        assert "name the policy S3+Users" in set_policy("S3 Users", ok=False).stderr
+
+
+def test_groups_behind_a_referral_are_not_taken_for_none(start, tmp_path):
+    referral = f"dn: ou=emea,{BASE}\nobjectClass: referral\nobjectClass: extensibleObject\nou: emea\n"
+    referral += f"ref: ldap://127.0.0.1:1/ou=emea,{BASE}\n"
+    with slapd(tmp_path, entries=[referral]) as url:
+        refused = ask(start(url, *READER), "anna", "annas password")
+    assert refused.status_code == 403 and "a base without referrals" in refused.text

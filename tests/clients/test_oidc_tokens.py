@@ -12,7 +12,7 @@ from conftest import Cluster, Service
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa, utils
 from expect import error
-from test_iam import client_of, document
+from test_iam import ACCOUNT, client_of, document
 from test_sessions import client, web_identity
 
 RSA = rsa.generate_private_key(65537, 2048)
@@ -164,3 +164,60 @@ def test_the_policy_claim_may_be_200_groups_of_which_many_are_policies(store, to
     assert read("open") == b"x"
     with error("AccessDenied", 403):
         read("barred")
+
+
+OVERAGE = {"_claim_names": {"groups": "src1"}, "_claim_sources": {"src1": {"endpoint": "http://127.0.0.1:1/groups"}}}
+
+
+def with_group(text, **more):
+    """A policy whose statement applies only to members of the group `interns`."""
+    policy = json.loads(text)
+    policy["Statement"][0] |= {"Condition": {"ForAnyValue:StringEquals": {"jwt:groups": "interns"}}, **more}
+    return json.dumps(policy)
+
+
+def refusal(store, token, **parameters):
+    with error("AccessDenied", 403) as refused:
+        web_identity(store, token, **parameters)
+    return refused.value.response["Error"]["Message"]
+
+
+def test_a_login_is_refused_if_its_policies_depend_on_an_unknown_claim(store, token):
+    store.iam.create_policy(PolicyName="no-interns", PolicyDocument=with_group(document("Deny", "s3:GetObject")))
+    policy = "readwrite,no-interns"
+    assert reader(store, token(policy=policy))("open") == b"x", "a user may be in no group"
+    for claims in [OVERAGE, {"hasgroups": True}]:
+        assert "only the groups that are assigned" in refusal(store, token(policy=policy, **claims))
+    assert "list of strings" in refusal(store, token(policy=policy, groups=[{"name": "interns"}]))
+    assert "list of strings" in refusal(store, token(policy=["readwrite", 4711]))
+    for claim in ["policy", "https://aws.amazon.com/tags"]:
+        assert "put it into the token" in refusal(store, token(_claim_names={claim: "src1"}))
+
+
+def test_unknown_groups_do_not_avoid_the_deny_of_a_bucket_policy(store, token):
+    store.s3.create_bucket(Bucket="staff")
+    deny = with_group(document("Deny", "s3:ListBucket", "arn:aws:s3:::staff"), Principal="*")
+    store.s3.put_bucket_policy(Bucket="staff", Policy=deny)
+    known, unknown = (
+        client(store.gateway, "s3", web_identity(store, token(**claims))["Credentials"]) for claims in [{}, OVERAGE]
+    )
+    known.list_objects_v2(Bucket="staff")
+    unknown.list_objects_v2(Bucket="shared")
+    with error("AccessDenied", 403):
+        unknown.list_objects_v2(Bucket="staff")
+
+
+def test_a_trust_policy_sees_the_groups(store, token, issuer):
+    provider = {"Federated": f"arn:aws:iam::{ACCOUNT}:oidc-provider/{issuer.removeprefix('http://')}"}
+    allow = {"Effect": "Allow", "Principal": provider, "Action": "sts:AssumeRoleWithWebIdentity"}
+    trust = json.loads(with_group(json.dumps({"Version": "2012-10-17", "Statement": [allow]}), Effect="Deny"))
+    trust["Statement"].append(allow)
+    role = store.iam.create_role(RoleName="staff", AssumeRolePolicyDocument=json.dumps(trust))["Role"]["Arn"]
+    web_identity(store, token(groups=["staff"]), RoleArn=role)
+    assert "not authorized" in refusal(store, token(groups=["interns"]), RoleArn=role)
+    assert "only the groups that are assigned" in refusal(store, token(**OVERAGE), RoleArn=role)
+
+
+def test_a_group_whose_name_no_policy_can_have_selects_the_escaped_name(store, token):
+    store.iam.create_policy(PolicyName="=2FB=C3=BCro+Nord", PolicyDocument=document("Allow", "s3:GetObject"))
+    assert reader(store, token(policy=["/Büro Nord"]))("open") == b"x"

@@ -144,17 +144,20 @@ def test_a_standby_gets_the_settings_and_identities_and_a_second_run_changes_not
 
 
 @pytest.mark.full
-def test_a_standby_without_minios_defaults_is_reported(pair):
+def test_a_standby_with_other_defaults_is_reported(pair):
     primary, _ = pair
     s3 = primary.signed(primary.keys)
     s3.create_bucket(Bucket="from-minio")
     primary.command("config", "set", "minio-defaults", "on")
+    primary.command("config", "set", "own-buckets", "off")
     try:
         flags = ["from-minio", "--enable-versioning", "--dry-run"]
         done = primary.command("replication", "standby", "standby", *flags)
         assert "cairn config set minio-defaults on" in done.stdout + done.stderr
+        assert "cairn config set own-buckets off" in done.stdout + done.stderr
     finally:
         primary.command("config", "set", "minio-defaults", "off")
+        primary.command("config", "set", "own-buckets", "on")
         s3.delete_bucket(Bucket="from-minio")
 
 

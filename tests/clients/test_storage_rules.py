@@ -209,6 +209,7 @@ def test_coded_chunks_survive_a_lost_disk_and_return_from_a_backup(tmp_path):
     try:
         old.start("--redundancy", "2+2")
         old.cairn("config", "set", "compression", "zstd")
+        old.cairn("config", "set", "own-buckets", "off")
         old.s3.create_bucket(Bucket="bucket")
         old.cairn("bucket", "set", "bucket", "--dedup", "content")
         Bucket(old.s3, "bucket")["key"] = body
@@ -228,6 +229,7 @@ def test_coded_chunks_survive_a_lost_disk_and_return_from_a_backup(tmp_path):
 
         new.offline("restore", *repository.words, *new.disks)
         assert Bucket(new.start().s3, "bucket")["key"] == body
+        assert new.cairn("config", "show", "--json")["own_buckets"] is False
         shown = new.cairn("bucket", "show", "bucket", "--json")
         assert (shown["default"]["compression"], shown["rules"][0]["dedup"]) == ("zstd", "content")
     finally:

@@ -13,11 +13,12 @@ import time
 from urllib.parse import quote
 
 import pytest
-from account import Account, policy, statement
+from account import Account, Console, policy, statement
+from botocore.exceptions import ClientError
 from conftest import BINARY, REGION, Cluster, Keys
 from differential_requests import login
 from test_mc import Mc
-from tools import eventually, run, wait_for_log
+from tools import before_expiry, eventually, run, wait_for_log
 from urllib3 import encode_multipart_formdata
 from wire import Request, begin_response, connect, head, send
 
@@ -169,6 +170,82 @@ def form_upload(account, condition):
     fields = account.s3().generate_presigned_post("bucket-one", "k", Conditions=[condition])["fields"]
     body, content_type = encode_multipart_formdata(fields | {"file": ("name", b"x")})
     return Request("POST", "/bucket-one", None, body, {"content-type": content_type})
+
+
+def audit_line(account, response):
+    request_id = dict(response.headers)["x-amz-request-id"]
+    lines = eventually(lambda: [line for line in account.audit.read_text().split("\n")[:-1] if request_id in line])
+    return json.loads(lines[0])
+
+
+def test_a_key_that_no_longer_works_is_logged_with_its_user_and_the_cause(account):
+    (name, _), (blocked_name, blocked) = account.user(), account.user()
+
+    def expiring(ends):
+        return ends, account.key(name, expires=time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends)))
+
+    ends, expired = before_expiry(expiring)
+    disabled = account.key(name)
+    console = Console(account, disabled)
+    session = account.sts(disabled).get_session_token()["Credentials"]
+    temporary = Keys(session["AccessKeyId"], session["SecretAccessKey"])
+    fields = account.s3(disabled).generate_presigned_post("bucket-one", "k")["fields"]
+    form, content_type = encode_multipart_formdata(fields | {"file": ("name", b"x")})
+    account.admin(f"POST keys/{disabled.access_key}/disable")
+    account.admin(f"POST users/{blocked_name}/disable")
+    token = {"x-amz-security-token": session["SessionToken"]}
+    cookie = {"cookie": f"cairn-console={console.session.cookies['cairn-console']}"}
+    upload = Request("POST", "/bucket-one", body=form, headers={"content-type": content_type})
+    unknown, is_disabled = b"The AWS Access Key Id you provided does not exist", "the access key is disabled"
+    identity = Request("GET", "/?Action=GetCallerIdentity", disabled, service="sts")
+    of_session = f"the session comes from the access key {disabled.access_key}, which is disabled"
+    with trace(account.url, account.root, "--json") as viewer:
+        time.sleep(max(0, ends - time.time()))
+        for keys, request, user, cause, shown_to_client in [
+            (disabled, Request("GET", "/bucket-one/k", disabled), name, is_disabled, unknown),
+            (disabled, Request("GET", "/_cairn/admin/v1/users", disabled), name, is_disabled, unknown),
+            (disabled, upload, name, is_disabled, unknown),
+            (disabled, identity, name, is_disabled, b"InvalidClientTokenId"),
+            (disabled, login(disabled), name, is_disabled, b"the secret key is wrong"),
+            (disabled, Request("GET", "/_cairn/console/users", headers=cookie), name, is_disabled, b"secret_key"),
+            (expired, Request("GET", "/", expired, presigned=True), name, "the access key has expired", unknown),
+            (blocked, Request("GET", "/", blocked), blocked_name, "the access key belongs to a disabled user", unknown),
+            (temporary, Request("GET", "/", temporary, headers=token), name, of_session, unknown),
+        ]:
+            response = send(account.server.port, request)
+            assert response.status == 403 and shown_to_client in response.body and user.encode() not in response.body
+            who = {"access_key": keys.access_key, "user": user}
+            assert viewer.request(response).items() >= (who | {"reason": cause}).items(), request
+            assert audit_line(account, response).items() >= (who | {"because": cause, "allowed": False}).items()
+
+
+def test_a_secret_in_the_place_of_a_name_reaches_no_log(account):
+    name, keys = account.user(statement("Deny", "iam:*"))
+    generated, chosen, key = keys.secret_key, "a chosen/secret!", account.key(name).access_key
+    commands = [["key", verb, secret] for verb in ["disable", "info", "list"] for secret in [generated, chosen]]
+    commands += [["key", "remove", chosen, "--yes"], ["user", "disable", chosen], ["policy", "info", generated]]
+    commands += [["group", "attach", "staff", generated], ["revoke", generated, "s3://bucket-one/k"]]
+    commands += [["explain", "access", generated, "s3:GetObject", "bucket-one/k"]]
+    with trace(account.url, account.root, "--json") as viewer:
+        for command in commands:
+            run(BINARY, *command, "--endpoint", account.url, env=environment(account.root), ok=False)
+        assert account.signed(keys, "POST", f"admin/v1/keys/{quote(chosen, '')}/disable").status_code == 403
+        account.admin(f"POST keys/{generated}/verify", {"salt": "", "sha256": ""})
+        for iam in [account.iam(), account.iam(keys)]:
+            for user, access_key in [(generated, key), (name, generated)]:
+                with pytest.raises(ClientError):
+                    iam.update_access_key(UserName=user, AccessKeyId=access_key, Status="Inactive")
+        for call in [account.minio().user_disable, account.minio().delete_service_account]:
+            with pytest.raises(Exception, match="404"):
+                call(generated)
+        send(account.server.port, Request("GET", f"/{generated}", account.root))
+        last = send(account.server.port, Request("POST", f"/_cairn/admin/v1/keys/{key}/disable", keys))
+        lines = [viewer.line()]
+        while dict(last.headers)["x-amz-request-id"] not in lines[-1]:
+            lines.append(viewer.line())
+    assert audit_line(account, last)["key"] == f"admin/v1/keys/{key}/disable", "an existing key is no secret"
+    logs = [*lines, *account.audit.read_text().splitlines(), *account.server.log.read_text().splitlines()]
+    assert [line for line in logs if generated in line or "chosen" in line] == []
 
 
 def test_no_secret_or_body_is_shown_and_odd_keys_are_text(account):

@@ -59,6 +59,9 @@ bodies! {
         pub storage_rule: StorageRule,
         #[serde(default)]
         pub minio_defaults: bool,
+        /// Whether the setting `own-buckets` is off.
+        #[serde(default)]
+        pub new_buckets_need_policy: bool,
         pub time_ms: u64,
         pub groups: Vec<Export>,
         pub lease_ms: u64,

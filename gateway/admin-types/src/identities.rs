@@ -20,9 +20,13 @@ impl std::fmt::Debug for Secret {
 
 bodies! {
     #[serde(deny_unknown_fields)]
+    #[derive(Default)]
     pub struct NewUser {
         pub name: String,
         pub display_name: Option<String>,
+        /// Whether the user needs a policy to create buckets, and to use those that it owns.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub needs_policy: bool,
     }
 
     /// The secret is shown only here.
@@ -32,6 +36,8 @@ bodies! {
         pub display_name: String,
         #[serde(flatten)]
         pub keys: KeyPair,
+        /// Whether the user can create buckets without a policy.
+        pub own_buckets: Option<bool>,
     }
 
     pub struct KeyPair {

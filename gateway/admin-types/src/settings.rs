@@ -18,6 +18,8 @@ bodies! {
         pub history_window_consistent: Option<bool>,
         /// Whether the cluster follows MinIO's defaults for CORS and canned ACLs.
         pub minio_defaults: Option<bool>,
+        /// Whether users can create buckets without a policy.
+        pub own_buckets: Option<bool>,
         #[serde(flatten)]
         #[cfg_attr(test, schemars(with = "Option<crate::openapi_test::StorageRule>"))]
         pub storage_rule: Option<StorageRule>,

@@ -14,6 +14,9 @@ bodies! {
         pub now_ms: u64,
         #[serde(default)]
         pub minio_defaults: bool,
+        /// Whether the setting `own-buckets` is off.
+        #[serde(default)]
+        pub new_buckets_need_policy: bool,
         pub targets: BTreeMap<String, SiteTarget>,
         pub buckets: BTreeSet<String>,
         /// The default version of each stored policy.

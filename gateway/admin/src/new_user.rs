@@ -1,6 +1,7 @@
 //! Creates the records and the keys of new users.
 
 use cairn_gateway_admin_types::identities::NewUser;
+use cairn_gateway_core::identity::policy_only_id;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_base::types::{UserId, now_ms};
@@ -24,8 +25,8 @@ pub(crate) fn new_user(wanted: NewUser) -> Result<UserRecord, S3Error> {
         ));
     }
     let (access_key, secret_key) = new_keys();
-    let (id, created_ms) = (UserId::random(), now_ms());
-    Ok(UserRecord { id, name, display_name, access_key, secret_key, root: false, created_ms })
+    let id = if wanted.needs_policy { policy_only_id() } else { UserId::random() };
+    Ok(UserRecord { id, name, display_name, access_key, secret_key, root: false, created_ms: now_ms() })
 }
 
 /// Validates the name of a new or renamed user.
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     fn wanted(name: &str) -> NewUser {
-        NewUser { name: name.to_owned(), display_name: None }
+        NewUser { name: name.to_owned(), ..NewUser::default() }
     }
 
     #[test]
@@ -78,6 +79,6 @@ mod tests {
             assert!(new_user(wanted(name)).is_err(), "{name}");
         }
         let display_name = Some("Anna\n".to_owned());
-        assert!(new_user(NewUser { name: "anna".to_owned(), display_name }).is_err());
+        assert!(new_user(NewUser { name: "anna".to_owned(), display_name, needs_policy: false }).is_err());
     }
 }

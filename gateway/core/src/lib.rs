@@ -13,6 +13,7 @@ pub mod gate;
 pub mod gateway;
 pub mod identity;
 mod listeners;
+pub mod logouts;
 mod providers;
 pub mod rates;
 pub mod replication;

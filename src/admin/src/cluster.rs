@@ -228,7 +228,7 @@ async fn set_config_with_unboxed(
     let call = routes::set_config(name);
     let call = if name == "gc-pressure" {
         call.with("percent", value.strip_suffix('%').unwrap_or(value))
-    } else if STORAGE_RULE_SETTINGS.contains(&name) || name == "minio-defaults" {
+    } else if STORAGE_RULE_SETTINGS.contains(&name) || matches!(name, "minio-defaults" | "own-buckets") {
         call.with("value", value)
     } else {
         let time =
@@ -243,6 +243,7 @@ fn render_config(config: &Config) -> String {
     let time = |ms| humantime::format_duration(std::time::Duration::from_millis(ms)).to_string();
     let is_partial = config.history_window_consistent == Some(false);
     let warning = if is_partial { " (not confirmed by every metadata group; set it again)" } else { "" };
+    let on_or_off = |is_on| if is_on { "on" } else { "off" }.to_owned();
     let of_rule = |part: fn(StorageRule) -> String| config.storage_rule.map(part);
     let rows = [
         ("gc-grace", Some(time(config.gc_grace_ms))),
@@ -259,7 +260,8 @@ fn render_config(config: &Config) -> String {
         ("dedup", of_rule(|rule| rule.dedup.to_string())),
         ("average-chunk", of_rule(|rule| rule.average_chunk.to_string())),
         ("compression", of_rule(|rule| rule.compression.to_string())),
-        ("minio-defaults", config.minio_defaults.map(|is_on| if is_on { "on" } else { "off" }.to_owned())),
+        ("minio-defaults", config.minio_defaults.map(on_or_off)),
+        ("own-buckets", config.own_buckets.map(on_or_off)),
     ];
     rows.into_iter().filter_map(|(name, value)| Some(format!("{name:<19}{}\n", value?))).collect()
 }

@@ -30,7 +30,10 @@ pub async fn set(client: &Client, name: &str, value: Option<&str>) -> Result<Con
         return set_history_window(client, value).await;
     }
     if name == "minio-defaults" {
-        return set_minio_defaults(client, value).await;
+        return set_switch(client, name, value, Level::V5, |map, is_on| map.minio_defaults = is_on).await;
+    }
+    if name == "own-buckets" {
+        return set_switch(client, name, value, Level::V7, |map, is_on| map.new_buckets_need_policy = !is_on).await;
     }
     if storage_rules::SETTINGS.contains(&name) {
         storage_rules::check_level(client.level())?;
@@ -50,7 +53,7 @@ pub async fn set(client: &Client, name: &str, value: Option<&str>) -> Result<Con
     if !matches!(name, "gc-grace" | "gc-pressure-grace" | "out-after") {
         let message = "There is no such setting; choose average-chunk, compression, dedup, failures, gc-grace, \
                        gc-pressure, gc-pressure-grace, history-window, minio-defaults, \
-                       out-after, placement or redundancy.";
+                       out-after, own-buckets, placement or redundancy.";
         return Err(S3Error::with(Code::InvalidArgument, message));
     }
     let ms: Option<u64> = value.and_then(|value| value.parse().ok()).filter(|ms| BOUNDS_MS.contains(ms));
@@ -102,20 +105,27 @@ async fn change_map(
     Err(too_many_conflicts())
 }
 
-async fn set_minio_defaults(client: &Client, value: Option<&str>) -> Result<Config, S3Error> {
+/// Changes a setting of the cluster map that is on or off, and exists from cluster level `level`.
+async fn set_switch(
+    client: &Client,
+    name: &str,
+    value: Option<&str>,
+    level: Level,
+    store: fn(&mut ClusterMap, bool),
+) -> Result<Config, S3Error> {
     let is_on = match value {
         Some("on") => true,
         Some("off") => false,
-        _ => return Err(S3Error::with(Code::InvalidArgument, "The value of minio-defaults must be on or off.")),
+        _ => return Err(S3Error::with(Code::InvalidArgument, format!("The value of {name} must be on or off."))),
     };
-    let available = client.level().require(Level::V5, "The setting minio-defaults");
+    let available = client.level().require(level, &format!("The setting {name}"));
     available.map_err(|error| S3Error::with(Code::InvalidRequest, format!("{error}.")))?;
     let change = |map: &mut ClusterMap| {
-        map.minio_defaults = is_on;
+        store(map, is_on);
         Ok(())
     };
     let map = change_map(client, change).await?;
-    tracing::info!(name = "minio-defaults", value, epoch = %map.epoch, "changed a cluster setting");
+    tracing::info!(name, value, epoch = %map.epoch, "changed a cluster setting");
     // This gateway's next request must already follow the setting.
     client.refreshed_map().await;
     Ok(render(client, &map, &pressure(client).await?).await)
@@ -215,6 +225,7 @@ pub async fn render(client: &Client, map: &ClusterMap, pressure: &Pressure) -> C
         history_window_ms,
         history_window_consistent,
         minio_defaults: Some(map.minio_defaults),
+        own_buckets: Some(!map.new_buckets_need_policy),
         storage_rule: Some(map.storage_rule),
         change: None,
     }

@@ -85,7 +85,7 @@ async fn set_config(Cluster(client): Cluster, Path([name]): Path<1>, Query(query
             return redundancy::set(&client, &name, query.get("value").unwrap_or_default(), mode).await.map(Json);
         }
         "gc-pressure" => "percent",
-        "minio-defaults" => "value",
+        "minio-defaults" | "own-buckets" => "value",
         name if storage_rules::SETTINGS.contains(&name) => "value",
         _ => "ms",
     };

@@ -32,7 +32,7 @@ impl World {
 
     /// Adds a user whose identity policy has these statements.
     pub async fn user(&self, name: &str, statements: &[Value]) -> Caller {
-        let user = new_user(NewUser { name: name.to_owned(), display_name: None }).unwrap();
+        let user = new_user(NewUser { name: name.to_owned(), ..NewUser::default() }).unwrap();
         let added = self.cluster.gateway.root_command(test_pass(), RootCommand::AddUser { user: user.clone() });
         added.await.unwrap().unwrap();
         self.cluster.gateway.refresh_users().await;

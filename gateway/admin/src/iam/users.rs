@@ -28,7 +28,7 @@ pub(super) fn has_first_key(user: &UserRecord) -> bool {
 /// Handles `CreateUser`. The parameter `OwnBuckets`, which lets the user create and list buckets without a policy, is a
 /// Cairn extension.
 pub(super) fn create(input: &CallInput<'_>) -> Result<Change, S3Error> {
-    let mut user = new_user(NewUser { name: input.name("UserName")?.to_owned(), display_name: None })?;
+    let mut user = new_user(NewUser { name: input.name("UserName")?.to_owned(), ..NewUser::default() })?;
     let mark = if input.flag("OwnBuckets")? { NO_KEY } else { NO_KEY_NOR_BUCKETS };
     user.access_key = format!("{mark}{}", user.id);
     let (command, details) = details::create(input, NewEntity::User(user.clone()))?;

@@ -43,7 +43,7 @@ pub(super) fn add(ask: &CallInput<'_>) -> Result<Plan, S3Error> {
         Ok(_) if disabled => vec![set_status, RootCommand::SetSecret { access_key, secret_key }],
         Ok(_) => vec![RootCommand::SetSecret { access_key, secret_key }, set_status],
         Err(_) => {
-            let user = new_user(NewUser { name: access_key.clone(), display_name: None })?;
+            let user = new_user(NewUser { name: access_key.clone(), ..NewUser::default() })?;
             let user = UserRecord { id: policy_only_id(), access_key: access_key.clone(), ..user };
             match disabled {
                 true => {

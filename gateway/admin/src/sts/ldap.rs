@@ -19,8 +19,10 @@ use tokio::time::timeout;
 use super::grant::{HOUR, SessionRequest, optional, write_user};
 use super::session::{Session, SessionIdentity, SessionIssuer};
 use super::signer;
+use super::unknown_keys::unknown_key_fact;
 use super::web::MAX_POLICIES;
 use crate::form::invalid;
+use crate::identities::policy_name_of_group;
 
 /// Limits concurrent logins, to protect the LDAP directory from overload.
 static LOGIN_PERMITS: Semaphore = Semaphore::const_new(16);
@@ -30,6 +32,9 @@ static LOGIN_RATES: LazyLock<Rates> = LazyLock::new(|| Rates::every(Duration::fr
 
 /// The maximum length of an LDAP user name or password, in bytes.
 const MAX_LEN: usize = 256;
+
+/// The condition key for the login name as the directory spells it.
+const USER_NAME_KEY: &str = "ldap:username";
 
 pub(super) async fn session(
     gateway: &Gateway,
@@ -69,10 +74,20 @@ pub(super) async fn session(
         Err(LoginError::Refused(error)) => return Err(error),
         Err(LoginError::Directory { step, error }) => {
             tracing::warn!(step, error, "an LDAP request failed");
-            return Err(Code::IDPCommunicationError.into());
+            let problem = format!("The LDAP request failed at the step {step:?}. The server's log has the cause.");
+            return Err(S3Error::with(Code::IDPCommunicationError, problem));
         }
     };
-    let (_, policies) = gateway.users().rights_of(&groups).await?;
+    if groups.is_empty() {
+        let problem = format!(
+            "{dn} is in no LDAP group below {}, and so gets no policy. Check --ldap-group-base and \
+             --ldap-group-filter, and that --ldap-bind-dn may read the groups.",
+            directory.group_base
+        );
+        return Err(S3Error::with(Code::AccessDenied, problem));
+    }
+    let names: Vec<_> = groups.iter().map(|group| policy_name_of_group(group)).collect();
+    let (rights, policies) = gateway.users().rights_of(&names).await?;
     if policies.is_empty() || policies.len() > MAX_POLICIES {
         let problem = format!("{dn} must be in 1 to {MAX_POLICIES} LDAP groups that have the name of a policy.");
         return Err(S3Error::with(Code::AccessDenied, problem));
@@ -80,9 +95,19 @@ pub(super) async fn session(
     write_user(document, &signer::subject(&dn));
     let by = SessionIssuer::Provider { issuer: directory.server_url() };
     let mut facts = vec![("ldap:user".to_owned(), dn.clone())];
-    facts.extend(login.map(|login| ("ldap:username".to_owned(), login)));
+    facts.push(match login {
+        Some(login) => (USER_NAME_KEY.to_owned(), login),
+        None => unknown_key_fact(USER_NAME_KEY, &rights.user).ok_or_else(unknown_user_name)?,
+    });
     Ok(Session {
         facts,
         ..Session::begin(by, SessionIdentity::Subject { name: dn, policies }, requested.policy, seconds)
     })
+}
+
+fn unknown_user_name() -> S3Error {
+    let problem = "Your permissions depend on ldap:username, but your entry in the directory does not show this login \
+                   name. Type it as the directory spells it, and let --ldap-bind-dn read the attributes in \
+                   --ldap-user-filter.";
+    S3Error::with(Code::AccessDenied, problem)
 }

@@ -3,13 +3,12 @@
 //! permissions of that key or, after logging in through the identity provider, those of an `AssumeRoleWithWebIdentity`
 //! session.
 //!
-//! Only the gateway that handled a logout rejects copies of the cookie, and only until it restarts or its list of
-//! 100,000 logouts overflows, which any user can cause. Deactivating the access key suspends a login.
-
-use std::time::Duration;
+//! Only the gateway that handled a logout rejects copies of the cookie, and only until it restarts. Deactivating the
+//! access key suspends a login.
 
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::{Caller, Signer};
+use cairn_gateway_core::identity::{Caller, Identity, Signer};
+use cairn_gateway_core::logouts::LoginId;
 use cairn_gateway_protocol::auth::Rules;
 use cairn_gateway_protocol::auth::sign::{self, Unsigned, uri_encode};
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -87,10 +86,13 @@ impl Login {
         self.csrf_token().as_bytes().ct_eq(token).into()
     }
 
-    /// Logs out, so that this gateway also rejects copies of the cookie.
-    pub fn end(&self, gateway: &Gateway) {
-        let left = Duration::from_millis(self.expires_ms.saturating_sub(now_ms()));
-        gateway.logged_out().insert(&self.csrf_token(), (), left);
+    /// Logs out, so that this gateway also rejects copies of the cookie. `caller` is the result of [`Self::find`].
+    pub fn end(&self, gateway: &Gateway, caller: &Identity) {
+        gateway.logged_out().record(caller.id, self.login_id(), now_ms());
+    }
+
+    fn login_id(&self) -> LoginId {
+        LoginId { expires_ms: self.expires_ms, random: self.id }
     }
 
     /// Returns the access key (and, for a login through the identity provider, the session token) with which an S3
@@ -130,14 +132,15 @@ impl Login {
     /// # Errors
     /// `ServiceUnavailable`.
     pub async fn find(&self, gateway: &Gateway) -> Result<Option<(Caller, String)>, S3Error> {
-        if self.expires_ms <= now_ms() || gateway.logged_out().get(&self.csrf_token()).is_some() {
+        if self.expires_ms <= now_ms() {
             return Ok(None);
         }
         let Some(maker) = maker(gateway, &self.by, None).await? else { return Ok(None) };
-        Ok(Some(match &self.by {
+        let (caller, access_key) = match &self.by {
             SessionIssuer::Key { access_key, .. } => (maker, access_key.clone()),
             _ => (resolve_signer(&self.signer(gateway)?, gateway).await?.caller.clone(), String::new()),
-        }))
+        };
+        Ok((!gateway.logged_out().contains(caller.id, self.login_id())).then_some((caller, access_key)))
     }
 
     /// Returns the maximum validity of a presigned URL, in seconds. For a login through the identity provider, the URL
@@ -199,6 +202,22 @@ mod tests {
         fake.0.lock().users[0].secret_key = "another".to_owned();
         gateway.refresh_users().await;
         assert!(opened.find(&gateway).await.unwrap().is_none(), "the secret has changed");
+    }
+
+    #[tokio::test]
+    async fn no_number_of_logouts_revives_the_login_of_another_user() {
+        let fake = Fake::default();
+        let [anna, ben] = ["anna", "ben"].map(|name| Identity::from(&*fake.add_user(name, false)));
+        let gateway = fake.gateway();
+        let ended = Login::begin(&gateway, "KEYanna", "secret of anna").await.unwrap();
+        let current = Login::begin(&gateway, "KEYanna", "secret of anna").await.unwrap();
+        let of_ben = Login::begin(&gateway, "KEYben", "secret of ben").await.unwrap();
+        ended.end(&gateway, &anna);
+        for number in 0..100_001_u128 {
+            Login { id: number.to_be_bytes(), ..of_ben.clone() }.end(&gateway, &ben);
+        }
+        assert!(ended.find(&gateway).await.unwrap().is_none());
+        assert!(current.find(&gateway).await.unwrap().is_some());
     }
 
     #[tokio::test]

@@ -195,6 +195,16 @@ impl Session {
     /// # Errors
     /// `InvalidToken`, `ExpiredToken`.
     pub fn open(keyring: &Keyring, access_key: &str, token: &str) -> Result<Self, S3Error> {
+        let session = Self::decrypt(keyring, access_key, token)?;
+        if session.has_expired() { Err(Code::ExpiredToken.into()) } else { Ok(session) }
+    }
+
+    pub fn has_expired(&self) -> bool {
+        self.expires_ms <= now_ms()
+    }
+
+    /// Like [`Self::open`], but also returns a session that has expired.
+    pub fn decrypt(keyring: &Keyring, access_key: &str, token: &str) -> Result<Self, S3Error> {
         if token.len() > MAX_TOKEN_LEN {
             return Err(Code::InvalidToken.into());
         }
@@ -203,11 +213,7 @@ impl Session {
         if !rest.is_empty() {
             (session.extras, rest) = postcard::take_from_bytes(rest).map_err(|_| Code::InvalidToken)?;
         }
-        match rest {
-            [] if session.expires_ms > now_ms() => Ok(session),
-            [] => Err(Code::ExpiredToken.into()),
-            _ => Err(Code::InvalidToken.into()),
-        }
+        if rest.is_empty() { Ok(session) } else { Err(Code::InvalidToken.into()) }
     }
 }
 

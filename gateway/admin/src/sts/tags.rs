@@ -14,7 +14,7 @@ use crate::form::{check_tags, members, read_tags};
 
 /// The token claim that holds the session tags. It is also the prefix of the claims in the flattened form, which has
 /// one claim per tag.
-const CLAIM: &str = "https://aws.amazon.com/tags";
+pub(super) const CLAIM: &str = "https://aws.amazon.com/tags";
 
 /// Up to 50 tags, whose keys are unique ignoring case. This is part of the token format, which is frozen.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,12 +3,14 @@
 //! An OIDC provider created through IAM gives access only to roles that name it, and cannot make a gateway connect to a
 //! private address that the operator has not allowed.
 
+use std::sync::Arc;
+
 use cairn_gateway_core::gate::{CLAIMS, admit_to_role};
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_federation::oidc::{Claims, Provider, texts};
-use cairn_gateway_policy::Principal;
+use cairn_gateway_policy::{Policy, Principal};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::Document;
@@ -17,8 +19,10 @@ use cairn_storage_api::meta::record::Entity;
 use super::grant::{HOUR, SessionRequest, optional, write_user};
 use super::session::{Session, SessionIdentity, SessionIssuer};
 use super::signer;
-use super::tags::SessionTags;
+use super::tags::{CLAIM as TAGS_CLAIM, SessionTags};
+use super::unknown_keys::{ClaimProblem, unknown_key_fact, withheld_claims};
 use crate::form::invalid;
+use crate::identities::policy_name_of_group;
 
 /// The maximum length of an identity provider's token, in bytes.
 const MAX_TOKEN_LEN: usize = 20_000;
@@ -62,7 +66,9 @@ pub(super) async fn session(
         None => (provider.settings.name(), SessionIssuer::Provider { issuer: provider.settings.issuer.clone() }),
     };
     let arn = identity::arn(Entity::Provider, "/", issuer);
-    let (acts, seconds) = match requested.role {
+    // `jwt:sub` does not identify the issuer, so policies that test it refer to the operator's provider.
+    let claim_facts = |policies: &[_]| if provider.fence.is_none() { facts(&claims, policies) } else { Ok(Vec::new()) };
+    let (acts, facts, seconds) = match requested.role {
         Some(_) => {
             let name = requested.session_name()?;
             let role = requested.find_role(gateway, ACTION, request.caller.arn()).await?;
@@ -71,12 +77,13 @@ pub(super) async fn session(
                 facts.extend(texts(&claims, claim).map(|value| (format!("{issuer}:{key}"), value.to_owned())));
             }
             facts.extend(tags.facts());
+            facts.extend(claim_facts(std::slice::from_ref(&role.trust))?);
             for action in tags.actions(ACTION) {
                 admit_to_role(gateway, request, &role, (&Principal::Federated(&arn), action), &facts)?;
             }
             write_user(document, &signer::role_session(&role.name, role.id, name));
             let acts = SessionIdentity::Role { name: role.name.clone(), id: role.id, session: name.to_owned() };
-            (acts, requested.seconds(HOUR, role.max_session_seconds)?)
+            (acts, claim_facts(&role.rights.user)?, requested.seconds(HOUR, role.max_session_seconds)?)
         }
         // Otherwise anyone who may create a provider could obtain any policy.
         None if provider.fence.is_some() => {
@@ -86,15 +93,14 @@ pub(super) async fn session(
             ));
         }
         None => {
-            let policies = policies(gateway, &provider, &claims).await?;
+            let (policies, names) = policies(gateway, &provider, &claims).await?;
             write_user(document, &signer::subject(subject));
-            (SessionIdentity::Subject { name: subject.to_owned(), policies }, requested.seconds(HOUR, 12 * HOUR)?)
+            let acts = SessionIdentity::Subject { name: subject.to_owned(), policies: names };
+            (acts, claim_facts(&policies)?, requested.seconds(HOUR, 12 * HOUR)?)
         }
     };
     document.text("SubjectFromWebIdentityToken", subject).text("Provider", &arn);
     document.text_opt("Audience", texts(&claims, audience).next());
-    // `jwt:sub` does not identify the issuer, so policies that test it refer to the operator's provider.
-    let facts = if provider.fence.is_none() { facts(&claims)? } else { Vec::new() };
     Ok(Session { facts, ..Session::begin(by, acts, requested.policy, seconds).with_tags(tags) })
 }
 
@@ -106,14 +112,16 @@ pub(super) async fn of_claims(
     seconds: u64,
 ) -> Result<Session, S3Error> {
     let by = SessionIssuer::Provider { issuer: provider.settings.issuer.clone() };
-    let acts = SessionIdentity::Subject {
-        name: subject(claims)?.to_owned(),
-        policies: policies(gateway, provider, claims).await?,
-    };
-    Ok(Session { facts: facts(claims)?, ..Session::begin(by, acts, None, seconds).with_tags(tags(claims)?) })
+    let name = subject(claims)?.to_owned();
+    let (policies, names) = policies(gateway, provider, claims).await?;
+    let acts = SessionIdentity::Subject { name, policies: names };
+    Ok(Session { facts: facts(claims, &policies)?, ..Session::begin(by, acts, None, seconds).with_tags(tags(claims)?) })
 }
 
 fn tags(claims: &Claims) -> Result<SessionTags, S3Error> {
+    if withheld_claims(claims).any(|name| name.starts_with(TAGS_CLAIM)) {
+        return Err(ClaimProblem::Withheld.refusal(TAGS_CLAIM));
+    }
     SessionTags::of_claims(claims)
         .ok_or_else(|| S3Error::with(Code::InvalidIdentityToken, "The session tags of the token are not valid."))
 }
@@ -123,28 +131,42 @@ fn subject(claims: &Claims) -> Result<&str, S3Error> {
     texts(claims, "sub").next().filter(is_good).ok_or_else(|| Code::InvalidIdentityToken.into())
 }
 
-/// Returns the existing policies that a token names. A policy created later does not apply to the session.
-async fn policies(gateway: &Gateway, provider: &Provider, claims: &Claims) -> Result<Vec<String>, S3Error> {
+/// Returns the existing policies that a token names, and their names. A policy created later does not apply to the
+/// session.
+async fn policies(
+    gateway: &Gateway,
+    provider: &Provider,
+    claims: &Claims,
+) -> Result<(Vec<Arc<Policy>>, Vec<String>), S3Error> {
     let claim = &provider.settings.claim;
+    if let Some(problem) = ClaimProblem::find(claims, claim) {
+        return Err(problem.refusal(claim));
+    }
     let named = texts(claims, claim).flat_map(|names| names.split(',')).map(str::trim).filter(|name| !name.is_empty());
     // The token's length limits the number of names. Names that match no policy are ignored, because the claim may be a
     // list of groups.
-    let mut named: Vec<String> = named.map(str::to_owned).collect();
+    let mut named: Vec<String> = named.map(policy_name_of_group).collect();
     named.sort_unstable();
     named.dedup();
-    let (_, known) = gateway.users().rights_of(&named).await?;
+    let (rights, known) = gateway.users().rights_of(&named).await?;
     let problem = match (known.is_empty(), known.len() > MAX_POLICIES) {
-        (false, false) => return Ok(known),
+        (false, false) => return Ok((rights.user, known)),
         (true, _) => format!("The claim {claim:?} of the token names no existing policy."),
         (_, true) => format!("The claim {claim:?} of the token names more than {MAX_POLICIES} policies."),
     };
     Err(S3Error::with(Code::AccessDenied, problem))
 }
 
-/// Returns the claims that policies can use as condition keys.
-fn facts(claims: &Claims) -> Result<Vec<(String, String)>, S3Error> {
-    let of = |claim: &'static str| texts(claims, claim).map(move |value| (format!("jwt:{claim}"), value.to_owned()));
-    let facts: Vec<_> = CLAIMS.iter().copied().flat_map(of).collect();
+/// Returns the claims that policies can use as condition keys. Fails if one of `policies` uses an unknown claim.
+fn facts(claims: &Claims, policies: &[Arc<Policy>]) -> Result<Vec<(String, String)>, S3Error> {
+    let mut facts = Vec::new();
+    for claim in CLAIMS {
+        let key = format!("jwt:{claim}");
+        match ClaimProblem::find(claims, claim) {
+            Some(problem) => facts.push(unknown_key_fact(&key, policies).ok_or_else(|| problem.refusal(claim))?),
+            None => facts.extend(texts(claims, claim).map(|value| (key.clone(), value.to_owned()))),
+        }
+    }
     let len: usize = facts.iter().map(|(key, value)| key.len() + value.len()).sum();
     match len <= MAX_FACTS_LEN {
         true => Ok(facts),

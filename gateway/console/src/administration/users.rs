@@ -2,6 +2,7 @@
 //! goes through the admin API.
 
 use cairn_gateway_admin_types::routes;
+use cairn_gateway_core::identity::BucketCreation;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::xml::Element;
 use maud::html;
@@ -21,7 +22,11 @@ pub(crate) async fn list(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     let content = html! {
         (heading(visit, ("users", t("Users")), offers(visit, "CreateUser").then_some(t("New user")), html! {
             (input(visit, t("Name"), "name"))
-            p.hint { (t("A new user can create and use their own buckets. Attach policies to grant further access.")) }
+            @if visit.gateway.bucket_creation() == BucketCreation::ByDefault {
+                p.hint { (t("A new user can create and use their own buckets. Attach policies to grant further access.")) }
+            } @else {
+                p.hint { (t("A new user can create buckets only if a policy allows it.")) }
+            }
             button.main { (t("Create user")) }
         }))
         @if users.is_empty() {

@@ -123,8 +123,14 @@ impl Pass {
         if let Some(location) = location.filter(|location| !location.is_empty()) {
             context.push(LOCATION, location);
         }
-        let allowed =
-            evaluation::of_service(&request.caller, CREATE, &request.bucket, || &context, Some(&request.trail));
+        let allowed = evaluation::of_service(
+            &request.caller,
+            gateway.bucket_creation(),
+            CREATE,
+            &request.bucket,
+            || &context,
+            Some(&request.trail),
+        );
         if allowed { Ok(self) } else { Err(Code::AccessDenied.into()) }
     }
 }

@@ -19,7 +19,7 @@ use super::abac;
 use crate::audit::Trail;
 use crate::bucket::Bucket;
 use crate::bucket::grants::Of as Granted;
-use crate::identity::{ACCOUNT, Identity};
+use crate::identity::{ACCOUNT, BucketCreation, Identity};
 
 /// The actions of DeleteObjects, whose keys are unknown until the body is read. The second action applies to entries
 /// that name a version.
@@ -238,8 +238,14 @@ pub fn explain(
 }
 
 /// Evaluates an action that has no bucket or creates one, as [`of_service`] does. Returns the decision with its reason.
-pub fn explain_service(caller: &Identity, action: &str, bucket: &str, context: &Context<'_>) -> Explained {
-    evaluate_on_service(caller, action, bucket, || context, explained)
+pub fn explain_service(
+    caller: &Identity,
+    creation: BucketCreation,
+    action: &str,
+    bucket: &str,
+    context: &Context<'_>,
+) -> Explained {
+    evaluate_on_service(caller, creation, action, bucket, || context, explained)
 }
 
 fn explained(decision: &Decision<'_>, grounds: &PolicySet<'_>) -> Explained {
@@ -415,16 +421,20 @@ pub fn is_denied_to_caller<'c>(
 /// unless a policy denies the action. Other callers need an Allow.
 pub fn of_service<'c>(
     caller: &Identity,
+    creation: BucketCreation,
     action: &str,
     bucket: &str,
     context: impl FnOnce() -> &'c Context<'c>,
     trail: Option<&Trail>,
 ) -> bool {
-    evaluate_on_service(caller, action, bucket, context, |decision, _| record_decision(trail, action, decision))
+    evaluate_on_service(caller, creation, action, bucket, context, |decision, _| {
+        record_decision(trail, action, decision)
+    })
 }
 
 fn evaluate_on_service<'c, T>(
     caller: &Identity,
+    creation: BucketCreation,
     action: &str,
     bucket: &str,
     context: impl FnOnce() -> &'c Context<'c>,
@@ -432,8 +442,8 @@ fn evaluate_on_service<'c, T>(
 ) -> T {
     let rights = caller.rights();
     let id = caller.id.to_string();
-    let grounds =
-        rights.with_bucket(None, (!caller.needs_policy()).then_some(Owner { account: ACCOUNT, canonical_id: &id }));
+    let needs_policy = caller.needs_policy() || creation == BucketCreation::ByPolicy && action == "s3:CreateBucket";
+    let grounds = rights.with_bucket(None, (!needs_policy).then_some(Owner { account: ACCOUNT, canonical_id: &id }));
     let nothing = Context::new();
     let resource = if bucket.is_empty() { "arn:aws:s3:::*".to_owned() } else { format!("arn:aws:s3:::{bucket}") };
     let context = if rights.is_empty() { &nothing } else { context() };

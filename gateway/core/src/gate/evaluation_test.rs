@@ -125,13 +125,23 @@ fn a_key_that_is_narrowed_does_what_both_allow() {
 fn users_can_create_buckets_and_anonymous_callers_cannot() {
     for action in ["s3:CreateBucket", "s3:ListAllMyBuckets"] {
         let context = Context::new();
-        let may = |caller: &Identity| of_service(caller, action, "b", || &context, None);
+        let may = |caller: &Identity| of_service(caller, BucketCreation::ByDefault, action, "b", || &context, None);
         assert!(may(&user(1, "anna", false)) && may(&user(1, "root", true)));
         assert!(!may(&Identity::anonymous()));
         let denied = allows(action).replace("Allow", "Deny");
         assert!(!may(&with(&user(1, "anna", false), &denied, None)));
         assert!(!may(&with(&user(1, "anna", false), "", Some(&allows("s3:GetObject")))));
     }
+}
+
+#[test]
+fn with_own_buckets_off_only_root_creates_buckets_without_a_policy() {
+    let context = Context::new();
+    let may = |caller: &Identity, action| of_service(caller, BucketCreation::ByPolicy, action, "b", || &context, None);
+    let anna = user(1, "anna", false);
+    assert!(!may(&anna, "s3:CreateBucket") && may(&anna, "s3:ListAllMyBuckets"));
+    assert!(may(&with(&anna, &allows("s3:CreateBucket"), None), "s3:CreateBucket"));
+    assert!(may(&user(2, "root", true), "s3:CreateBucket"));
 }
 
 #[test]

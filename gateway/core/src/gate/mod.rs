@@ -64,7 +64,7 @@ pub use self::identities::{
 pub use self::listener::{admit_listener, admit_listener_to_all, admit_listener_to_object};
 pub use self::rehearsal::Rehearsal;
 use self::request_context::RequestContext;
-pub use self::request_context::{CLAIMS, SESSION_DURATION, is_key, is_key_of_trust};
+pub use self::request_context::{CLAIMS, SESSION_DURATION, UNKNOWN_KEY, is_key, is_key_of_trust};
 pub use self::request_context::{check_policy_level, check_policy_text_level};
 use self::upload::initiator;
 use crate::audit::Trail;
@@ -190,9 +190,10 @@ fn admit_to_service(
         (sets_lock, "s3:PutBucketObjectLockConfiguration"),
     ];
     let extra_actions = extra_actions.into_iter().filter_map(|(is_asked, action)| is_asked.then_some(action));
+    let creation = gateway.bucket_creation();
     for action in row.actions(&Version::Current).iter().copied().chain(extra_actions) {
         let context = || context.get_or_init(make);
-        if !evaluation::of_service(&request.caller, action, &request.bucket, context, Some(&request.trail)) {
+        if !evaluation::of_service(&request.caller, creation, action, &request.bucket, context, Some(&request.trail)) {
             return Err(Code::AccessDenied.into());
         }
     }
@@ -369,9 +370,10 @@ pub async fn explain(
     from: Option<IpAddr>,
 ) -> Result<Explained, S3Error> {
     let context = RequestContext::from(from).context_for(gateway.settings());
+    let creation = gateway.bucket_creation();
     match action {
-        "s3:ListAllMyBuckets" => return Ok(evaluation::explain_service(caller, action, "", &context)),
-        "s3:CreateBucket" => return Ok(evaluation::explain_service(caller, action, bucket, &context)),
+        "s3:ListAllMyBuckets" => return Ok(evaluation::explain_service(caller, creation, action, "", &context)),
+        "s3:CreateBucket" => return Ok(evaluation::explain_service(caller, creation, action, bucket, &context)),
         _ => {}
     }
     let found = Bucket::find(gateway, bucket).await?;

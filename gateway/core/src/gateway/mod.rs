@@ -21,8 +21,9 @@ use crate::bucket::Bucket;
 use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::faults::Faults;
-use crate::identity::{Caller, Identity};
+use crate::identity::{BucketCreation, Caller, Identity};
 use crate::listeners::Listeners;
+use crate::logouts::Logouts;
 use crate::providers::Providers;
 use crate::rates::{Holder, Rates};
 use crate::server_errors::ServerErrors;
@@ -51,9 +52,6 @@ const UPLOADERS: usize = 10_000;
 /// The interval between console login attempts from one address. `LOGIN_BURST` is the allowed burst.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(6);
 const LOGIN_BURST: u32 = 10;
-
-/// Maximum number of console logouts that are remembered.
-const LOGOUTS: usize = 100_000;
 
 /// Approximate size limit of the bucket cache, in KiB. A bucket without a policy counts as 1 KiB.
 const BUCKETS_WEIGHT: usize = 32_768;
@@ -90,7 +88,7 @@ pub(crate) struct Inner {
     space: SpaceCache,
     /// Rate limit for logins with a secret that a person may have chosen.
     logins: Rates,
-    logged_out: Cache<()>,
+    logged_out: Logouts,
     /// Set by [`Gateway::allow_faults`].
     faults: std::sync::OnceLock<Faults>,
 }
@@ -114,7 +112,7 @@ impl Gateway {
             server_errors: ServerErrors::default(),
             space: SpaceCache::default(),
             logins: Rates::every(LOGIN_INTERVAL, LOGIN_BURST),
-            logged_out: Cache::new(LOGOUTS),
+            logged_out: Logouts::default(),
             faults: std::sync::OnceLock::new(),
             settings,
             buckets: Cache::new(BUCKETS_WEIGHT),
@@ -160,6 +158,11 @@ impl Gateway {
     /// Whether the cluster setting `minio-defaults` is on.
     pub fn has_minio_defaults(&self) -> bool {
         self.0.client.map().minio_defaults
+    }
+
+    /// The cluster setting `own-buckets`.
+    pub fn bucket_creation(&self) -> BucketCreation {
+        if self.0.client.map().new_buckets_need_policy { BucketCreation::ByPolicy } else { BucketCreation::ByDefault }
     }
 
     /// Whether a bucket with this object ownership accepts the requested ACL and ignores it, as MinIO does.
@@ -243,7 +246,7 @@ impl Gateway {
 
     /// Console sessions that were logged out on this gateway before they expired.
     #[inline]
-    pub fn logged_out(&self) -> &Cache<()> {
+    pub fn logged_out(&self) -> &Logouts {
         &self.0.logged_out
     }
 

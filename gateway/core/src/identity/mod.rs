@@ -50,8 +50,18 @@ pub fn needs_policy(user: &UserRecord) -> bool {
     user.access_key.starts_with(NO_KEY_NOR_BUCKETS) || is_policy_only(user.id)
 }
 
-fn is_policy_only(id: UserId) -> bool {
+/// Returns whether a user's id is one of [`policy_only_id`].
+pub fn is_policy_only(id: UserId) -> bool {
     id.0.ends_with(&POLICY_ONLY)
+}
+
+/// How users get the right to create buckets: the cluster setting `own-buckets`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BucketCreation {
+    /// Users have it unless it is denied, except those for whom [`needs_policy`] holds.
+    ByDefault,
+    /// Every user but root needs a policy that allows it.
+    ByPolicy,
 }
 
 /// The kind of caller.

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use axum::body::HttpBody;
 use cairn_gateway_admin::iam::{self, Api};
-use cairn_gateway_admin::sts::resolve_signer;
+use cairn_gateway_admin::sts::resolve_and_record;
+use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{Identity, Signer};
 use cairn_gateway_core::request::{Reply, Request};
@@ -85,7 +86,7 @@ pub(super) async fn respond(Incoming { exchange, mut head, target, body }: Incom
         assumed_body_hash: Some(sign::payload_hash(body)),
         ..Rules::s3("us-east-1")
     };
-    let signer = check_claim(gateway, &head, &rules(b"")).await?;
+    let signer = check_claim(gateway, &head, &rules(b""), &exchange.trail()).await?;
     let has_body = !body.is_end_stream();
     let unverified = Incoming { exchange: exchange.clone(), head: head.clone(), target: target.clone(), body };
     let document_len = if signer.is_some() { MAX_FORM_LEN } else { MAX_UNSIGNED_FORM_LEN };
@@ -140,7 +141,12 @@ fn merge(raw_query: &str, query: &Params, form: &str) -> String {
 /// Checks that the signature has the right form, is recent and names an existing access key, and returns the signer.
 /// The signature itself is not verified yet. Returns `None` for an unsigned request if an identity provider is
 /// configured, because some calls then need no signature.
-async fn check_claim(gateway: &Gateway, head: &request::Parts, rules: &Rules) -> Result<Option<Signer>, S3Error> {
+async fn check_claim(
+    gateway: &Gateway,
+    head: &request::Parts,
+    rules: &Rules,
+    trail: &Trail,
+) -> Result<Option<Signer>, S3Error> {
     let parts = RequestHead {
         method: &head.method,
         raw_path: head.uri.path(),
@@ -151,7 +157,7 @@ async fn check_claim(gateway: &Gateway, head: &request::Parts, rules: &Rules) ->
     match auth::parse(&parts, rules, now_ms())? {
         Parsed::Signed(claim) if claim.place() == Place::Header => {
             let signer = authenticate::signer(&claim, &head.headers, &Params::default())?;
-            resolve_signer(&signer, gateway).await?;
+            resolve_and_record(&signer, gateway, trail).await?;
             Ok(Some(signer))
         }
         Parsed::Anonymous(_) if gateway.has_identity_provider().await? => Ok(None),

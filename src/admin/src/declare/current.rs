@@ -69,8 +69,10 @@ pub(crate) async fn call_api<R: DeserializeOwned>(client: &Client, request: call
 async fn read_user(client: &Client, name: &str, current: &mut Current) -> Result<()> {
     match call_api(client, routes::user(name)).await {
         Ok(UserDetails { user, permissions, groups, keys }) => {
+            let is_policy_only = user.user_id.parse().is_ok_and(cairn_gateway_core::identity::is_policy_only);
             let (root, access_key, groups) = (user.root, user.access_key, groups.into_iter().collect());
-            current.users.insert(name.to_owned(), HolderState { root, access_key, groups, keys, ..permissions.into() });
+            let state = HolderState { root, is_policy_only, access_key, groups, keys, ..permissions.into() };
+            current.users.insert(name.to_owned(), state);
         }
         Err(error) if code_of(&error) == Some("NoSuchUser") => {}
         Err(error) => return Err(error.context(format!("failed to read {}", join("users", name)))),

@@ -152,7 +152,7 @@ impl File {
 
     fn keys(&mut self, name: &str, user: &HolderState) {
         // MinIO's API also creates users who need a policy. It names their first key after them.
-        if !user.access_key.starts_with(NO_KEY_NOR_BUCKETS) && user.access_key != name {
+        if !user.access_key.starts_with(NO_KEY_NOR_BUCKETS) && user.access_key != name && !user.is_policy_only {
             self.omitted(&join("users", name), "the right to create and own buckets without a policy");
         }
         let settings = || vec![("user", Some(quote(name)))];

@@ -139,6 +139,8 @@ pub(super) struct BucketState {
 #[derive(Default)]
 pub(super) struct HolderState {
     pub root: bool,
+    /// Whether the user has only the rights that policies give, although it has a first key.
+    pub is_policy_only: bool,
     pub disabled: bool,
     pub policies: BTreeSet<String>,
     pub inline: BTreeMap<String, String>,

@@ -9,9 +9,16 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Subcommand)]
 pub enum User {
     /// Create a user and an access key. The secret key is shown only once.
+    ///
+    /// Whatever its policies allow, the user can also create buckets and do anything in them that is not denied.
+    /// `--no-own-buckets` turns that off for this user, and `cairn config set own-buckets off` stops all users from
+    /// creating buckets without a policy.
     Add {
         #[arg(value_name = "NAME")]
         name: String,
+        /// Give the user only the rights that policies allow, so that it cannot create buckets by default.
+        #[arg(long)]
+        no_own_buckets: bool,
         #[command(flatten)]
         endpoint: Endpoint,
     },

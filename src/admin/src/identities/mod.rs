@@ -40,8 +40,9 @@ pub fn user(command: User) -> BoxFuture<'static, Result<()>> {
 
 async fn user_unboxed(command: User) -> Result<()> {
     match command {
-        User::Add { name, endpoint } => {
-            endpoint.show(routes::add_user(&NewUser { name, display_name: None }), output::created_user).await.map(drop)
+        User::Add { name, no_own_buckets, endpoint } => {
+            let user = NewUser { name, display_name: None, needs_policy: no_own_buckets };
+            endpoint.show(routes::add_user(&user), output::created_user).await.map(drop)
         }
         User::List { endpoint } => endpoint.show(routes::users(), output::users).await.map(drop),
         User::Info { name, endpoint } => endpoint.show(routes::user(&name), output::user).await.map(drop),

@@ -9,8 +9,19 @@ use cairn_gateway_admin_types::identities::{
 use cairn_gateway_policy::bucket_scope::BucketScope;
 
 pub fn created_user(user: &CreatedUser) -> String {
+    let buckets = match user.own_buckets {
+        Some(false) => "This user can create buckets only if a policy allows it.\n",
+        // A server that does not report it has no way to turn it off.
+        None => "This user can create buckets and fill them, even with a read-only policy.\n",
+        Some(true) => {
+            "This user can create buckets and fill them, even with a read-only policy. To prevent that, create users\n\
+             with --no-own-buckets, or run `cairn config set own-buckets off`.\n"
+        }
+    };
     format!("User id     {}\nName        {}\n", user.user_id, user.display_name)
         + &secret(&user.keys.access_key, &user.keys.secret_key)
+        + "\n"
+        + buckets
 }
 
 pub fn application(name: &str, scope: &BucketScope, created: &CreatedKey, settings: &ClientSettings<'_>) -> String {

@@ -81,6 +81,7 @@ async fn write(arguments: &Create, session: &Session, repository: &Repository, l
         level: Level(moment.level),
         storage_rule: moment.storage_rule,
         minio_defaults: moment.minio_defaults,
+        new_buckets_need_policy: moment.new_buckets_need_policy,
         time_ms: moment.time_ms,
         groups,
         chunks: totals.chunks,

@@ -30,6 +30,9 @@ pub struct Index {
     /// The cluster's setting `minio-defaults`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub minio_defaults: bool,
+    /// Whether the cluster's setting `own-buckets` is off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub new_buckets_need_policy: bool,
     /// The moment of the backup, by the cluster's clock.
     pub time_ms: UnixMillis,
     pub groups: Vec<GroupIndex>,

@@ -75,6 +75,7 @@ impl Fixture {
             level: Level::V4,
             storage_rule: StorageRule::default(),
             minio_defaults: false,
+            new_buckets_need_policy: false,
             time_ms,
             groups,
             chunks: chunks.len() as u64,

@@ -72,15 +72,16 @@ async fn free_lost_buckets(client: &Client, damage: &Damage) -> Result<()> {
     }
 }
 
-/// Gives the new cluster's map the default storage rule and the `minio-defaults` of the old one.
+/// Gives the new cluster's map the default storage rule, `minio-defaults` and `own-buckets` of the old one.
 async fn set_defaults(client: &Client, index: &Index) -> Result<()> {
-    let Index { storage_rule, minio_defaults, .. } = *index;
+    let Index { storage_rule, minio_defaults, new_buckets_need_policy, .. } = *index;
     for _ in 0..ATTEMPTS {
         let map = client.read(ROOT_GROUP, queries::Map {}).await?.context("the new cluster has no map")?;
-        if map.storage_rule == storage_rule && map.minio_defaults == minio_defaults {
+        let restored = ClusterMap { storage_rule, minio_defaults, new_buckets_need_policy, ..map.clone() };
+        if restored == map {
             return Ok(());
         }
-        let (expected, map) = (map.epoch, ClusterMap { storage_rule, minio_defaults, ..map });
+        let (expected, map) = (map.epoch, restored);
         match client.submit(ROOT_GROUP, Command::Root(RootCommand::ReplaceMap { expected, map })).await {
             Ok(Ok(_)) => {}
             Ok(Err(Rejection::MapChanged)) | Err(ServiceError::Unavailable | ServiceError::Busy) => {

@@ -23,6 +23,8 @@ pub struct ClusterMap {
     pub storage_rule: StorageRule,
     /// Whether gateways allow every CORS origin and ignore canned ACLs where a bucket has no setting of its own.
     pub minio_defaults: bool,
+    /// Whether every user but root needs a policy to create a bucket: the setting `own-buckets` is off.
+    pub new_buckets_need_policy: bool,
 }
 
 /// Cluster-wide settings that affect data. A field is `None` in a map from release 0.1.0, which did not store it.
@@ -161,6 +163,9 @@ impl GroupEntry {
 impl ClusterMap {
     /// The lowest cluster level at which this map may be stored or sent.
     pub fn level(&self) -> Level {
+        if self.new_buckets_need_policy {
+            return Level::V7;
+        }
         if self.minio_defaults {
             return Level::V5;
         }

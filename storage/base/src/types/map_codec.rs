@@ -46,14 +46,44 @@ enum Tail<'a> {
         shares: Cow<'a, [(DiskId, u16)]>,
         minio_defaults: bool,
     },
+    Level7 {
+        out_after_ms: Option<u64>,
+        layout: Cow<'a, DataLayout>,
+        storage_rule: StorageRule,
+        extra_copies: u8,
+        shares: Cow<'a, [(DiskId, u16)]>,
+        minio_defaults: bool,
+        new_buckets_need_policy: bool,
+    },
 }
 
 impl Serialize for ClusterMap {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { cluster, epoch, nodes, disks, groups, generation, settings, layout, storage_rule, minio_defaults } =
-            self;
+        let Self {
+            cluster,
+            epoch,
+            nodes,
+            disks,
+            groups,
+            generation,
+            settings,
+            layout,
+            storage_rule,
+            minio_defaults,
+            new_buckets_need_policy,
+        } = self;
         let ClusterSettings { gc_grace_ms, out_after_ms } = *settings;
-        let tail = if self.level() >= Level::V5 {
+        let tail = if self.level() >= Level::V7 {
+            Tail::Level7 {
+                out_after_ms,
+                layout: Cow::Borrowed(layout),
+                storage_rule: *storage_rule,
+                extra_copies: layout.extra_copies,
+                shares: Cow::from(&layout.shares),
+                minio_defaults: *minio_defaults,
+                new_buckets_need_policy: *new_buckets_need_policy,
+            }
+        } else if self.level() >= Level::V5 {
             let (extra_copies, shares) = (layout.extra_copies, Cow::from(&layout.shares));
             Tail::Level5 {
                 out_after_ms,
@@ -79,13 +109,16 @@ impl Serialize for ClusterMap {
 impl<'de> Deserialize<'de> for ClusterMap {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let map = Encoded::deserialize(deserializer)?;
-        let minio_defaults = matches!(map.tail, Tail::Level5 { minio_defaults: true, .. });
+        let minio_defaults =
+            matches!(map.tail, Tail::Level5 { minio_defaults: true, .. } | Tail::Level7 { minio_defaults: true, .. });
+        let new_buckets_need_policy = matches!(map.tail, Tail::Level7 { new_buckets_need_policy: true, .. });
         let (out_after_ms, layout, storage_rule) = match map.tail {
             Tail::NoOutAfter => (None, DataLayout::default(), StorageRule::default()),
             Tail::OutAfter(out_after_ms) => (Some(out_after_ms), DataLayout::default(), StorageRule::default()),
             Tail::Level3 { out_after_ms, layout } => (out_after_ms, layout.into_owned(), StorageRule::default()),
             Tail::Level4 { out_after_ms, layout, storage_rule } => (out_after_ms, layout.into_owned(), storage_rule),
-            Tail::Level5 { out_after_ms, layout, storage_rule, minio_defaults: _, extra_copies, shares } => {
+            Tail::Level5 { out_after_ms, layout, storage_rule, minio_defaults: _, extra_copies, shares }
+            | Tail::Level7 { out_after_ms, layout, storage_rule, extra_copies, shares, .. } => {
                 let layout = DataLayout { extra_copies, shares: shares.into_owned(), ..layout.into_owned() };
                 (out_after_ms, layout, storage_rule)
             }
@@ -101,6 +134,7 @@ impl<'de> Deserialize<'de> for ClusterMap {
             layout,
             storage_rule,
             minio_defaults,
+            new_buckets_need_policy,
         })
     }
 }
@@ -140,6 +174,16 @@ mod tests {
         let map = ClusterMap { minio_defaults: true, ..ClusterMap::default() };
         assert_eq!(map.level(), Level::V5);
         assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
+    }
+
+    #[test]
+    fn requiring_a_policy_for_new_buckets_needs_level_7_and_keeps_the_other_settings() {
+        for minio_defaults in [false, true] {
+            let layout = DataLayout { extra_copies: 1, ..DataLayout::default() };
+            let map = ClusterMap { new_buckets_need_policy: true, minio_defaults, layout, ..ClusterMap::default() };
+            assert_eq!(map.level(), Level::V7);
+            assert_eq!(postcard::from_bytes(&postcard::to_stdvec(&map).unwrap()), Ok(map));
+        }
     }
 
     #[test]

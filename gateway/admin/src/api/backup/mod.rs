@@ -98,6 +98,7 @@ async fn begin(gateway: Gateway, pass: Pass, mut request: Request) -> JsonReply<
         level,
         storage_rule,
         minio_defaults: map.minio_defaults,
+        new_buckets_need_policy: map.new_buckets_need_policy,
         time_ms: session.time_ms,
         groups: groups.collect(),
         lease_ms: LEASE_MS,

@@ -27,7 +27,7 @@ pub(super) async fn add_application(Path([name]): Path<1>, editor: Editor) -> Re
 }
 
 async fn add_keyless_user(name: String, id: UserId, editor: Editor) -> Reply {
-    let mut user = new_user(NewUser { name, display_name: None })?;
+    let mut user = new_user(NewUser { name, ..NewUser::default() })?;
     (user.id, user.access_key) = (id, format!("{NO_KEY_NOR_BUCKETS}{id}"));
     editor.apply(RootCommand::AddUser { user }).await
 }

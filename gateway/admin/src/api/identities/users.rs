@@ -1,6 +1,7 @@
 //! The handlers for users.
 
 use cairn_gateway_admin_types::identities::{CreatedUser, KeyPair, Secret, Users};
+use cairn_gateway_core::identity::needs_policy;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::extract::{Cluster, Path};
 use cairn_gateway_protocol::error::{Code, S3Error};
@@ -19,16 +20,17 @@ pub(super) async fn list(Cluster(client): Cluster, request: Request) -> JsonRepl
     Ok(Json(Users { users: visible.map(views::summary).collect() }))
 }
 
-pub(super) async fn add(mut editor: Editor) -> JsonReply<CreatedUser> {
+pub(super) async fn add(Cluster(client): Cluster, mut editor: Editor) -> JsonReply<CreatedUser> {
     let user = new_user(editor.json("The body must be JSON: {\"name\": \"...\"}.").await?)?;
     editor.apply(RootCommand::AddUser { user: user.clone() }).await.map_err(|error| match error.code {
         Code::EntityAlreadyExists => Code::UserAlreadyExists.into(),
         _ => error,
     })?;
+    let own_buckets = Some(!needs_policy(&user) && !client.map().new_buckets_need_policy);
     let UserRecord { id, name, display_name, access_key, secret_key, .. } = user;
     tracing::info!(user = name, access_key, "user added");
     let keys = KeyPair { access_key, secret_key: Secret(secret_key) };
-    Ok(Json(CreatedUser { user_id: id.to_string(), name, display_name, keys }))
+    Ok(Json(CreatedUser { user_id: id.to_string(), name, display_name, keys, own_buckets }))
 }
 
 pub(super) async fn rename(Path([name]): Path<1>, editor: Editor) -> Reply {

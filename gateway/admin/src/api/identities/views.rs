@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_list_has_no_secrets() {
-        let user = crate::new_user::new_user(NewUser { name: "anna".to_owned(), display_name: None }).unwrap();
+        let user = crate::new_user::new_user(NewUser { name: "anna".to_owned(), ..NewUser::default() }).unwrap();
         let shown = encode(&super::summary(&user));
         assert!(shown.contains(&user.access_key) && !shown.contains(&user.secret_key));
     }

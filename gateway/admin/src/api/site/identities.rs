@@ -67,7 +67,11 @@ fn record(name: &str, user: &SiteUser) -> Result<UserRecord, S3Error> {
     let id = user.id.parse().map_err(|_| S3Error::with(Code::InvalidArgument, "The user ID is not valid."))?;
     let placeholder = if user.needs_policy { NO_KEY_NOR_BUCKETS } else { NO_KEY };
     let access_key = user.first_key.clone().unwrap_or_else(|| format!("{placeholder}{id}"));
-    let random = new_user(NewUser { name: name.to_owned(), display_name: Some(user.display_name.clone()) })?;
+    let random = new_user(NewUser {
+        name: name.to_owned(),
+        display_name: Some(user.display_name.clone()),
+        ..NewUser::default()
+    })?;
     Ok(UserRecord { id, access_key, ..random })
 }
 

@@ -6,7 +6,7 @@ use cairn_gateway_admin_types::identities::{KeyPair, Secret};
 use cairn_gateway_admin_types::site::{Site, SiteKey, SiteRights, SiteTarget, SiteUser};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity::{NO_KEY, needs_policy};
+use cairn_gateway_core::identity::{BucketCreation, NO_KEY, needs_policy};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UserTable;
@@ -31,6 +31,7 @@ pub(super) async fn site(
         level: gateway.level().0,
         now_ms: now_ms(),
         minio_defaults: gateway.has_minio_defaults(),
+        new_buckets_need_policy: gateway.bucket_creation() == BucketCreation::ByPolicy,
         ..identities(table)
     };
     for target in settings.replication.all().iter().cloned() {

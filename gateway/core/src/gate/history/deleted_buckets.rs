@@ -68,15 +68,17 @@ pub async fn admit_to_undelete(
     let admitted = admit(gateway, request, id, &["s3:RewindBucket"]).await?;
     let (caller, request_context) = (&request.caller, RequestContext::of_history(request));
     let context = request_context.context_for(gateway.settings());
-    let problem = if !evaluation::of_service(caller, "s3:CreateBucket", name, || &context, Some(&request.trail)) {
-        "an undelete needs s3:CreateBucket"
-    } else if sets_owner && !is_unrestricted_root(request) {
-        "only root can give a deleted bucket another owner"
-    } else if name != request.bucket && !caller.rights().is_empty() {
-        "your policies would not cover the bucket under another name, so only root can rename it"
-    } else {
-        return Ok(admitted);
-    };
+    let creation = gateway.bucket_creation();
+    let problem =
+        if !evaluation::of_service(caller, creation, "s3:CreateBucket", name, || &context, Some(&request.trail)) {
+            "an undelete needs s3:CreateBucket"
+        } else if sets_owner && !is_unrestricted_root(request) {
+            "only root can give a deleted bucket another owner"
+        } else if name != request.bucket && !caller.rights().is_empty() {
+            "your policies would not cover the bucket under another name, so only root can rename it"
+        } else {
+            return Ok(admitted);
+        };
     Err(S3Error::with(Code::AccessDenied, format!("Access Denied: {problem}.")))
 }
 

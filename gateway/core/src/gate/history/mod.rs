@@ -117,7 +117,9 @@ pub async fn admit_to_purge(access: &Access, key: &str) -> Result<(), S3Error> {
 pub fn admit_to_new_fork(source: &Access, name: &str) -> Result<Pass, S3Error> {
     let request_context = source.request_context();
     let context = request_context.context_for(source.gateway().settings());
-    let may_create = |trail| evaluation::of_service(source.caller(), "s3:CreateBucket", name, || &context, trail);
+    let creation = source.gateway().bucket_creation();
+    let may_create =
+        |trail| evaluation::of_service(source.caller(), creation, "s3:CreateBucket", name, || &context, trail);
     // The audit line keeps `s3:ForkBucket` as its action, unless this is the reason for a denial.
     if may_create(None) || may_create(Some(request_context.trail())) {
         return Ok(Pass(()));

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cairn_gateway_admin::sts::resolve_signer;
+use cairn_gateway_admin::sts::resolve_and_record;
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{Caller, Identity, Signer};
@@ -97,11 +97,12 @@ pub(super) async fn authenticate(
     };
     let key = claim.access_key();
     let signer = signer(&claim, &head.headers, &target.query)?;
-    let known = match resolve_signer(&signer, gateway).await {
-        found if status_auth::is_status(&head.method, target) => status_auth::or_configured_root(gateway, key, found)?,
+    let known = match resolve_and_record(&signer, gateway, trail).await {
+        found if status_auth::is_status(&head.method, target) => {
+            status_auth::or_configured_root(gateway, key, found).inspect(|_| trail.claimed(key))?
+        }
         found => found?,
     };
-    trail.claimed(key);
     let secret = known.secret_key(&gateway.settings().keyring, key)?;
     let payload = claim.verify_cached(secret, &known.signing_key).or_else(|error| {
         proxy::retry(error, head, gateway.settings(), |headers| {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use cairn_gateway_admin::sts::{Login, resolve_signer};
+use cairn_gateway_admin::sts::{Login, record_rejection};
 use cairn_gateway_console as console;
 use cairn_gateway_console::language::t;
 use cairn_gateway_core::identity::{Identity, Signer};
@@ -76,12 +76,8 @@ pub(super) async fn log_in(exchange: Exchange, head: request::Parts, body: Body)
     match Login::begin(gateway, field("access_key"), field("secret_key")).await {
         Ok(login) => complete_login(&exchange, redirect(next)?, &login, is_secure(server, head)).await,
         Err(error) => {
-            // Log the value only if it is an existing access key: anything else may be a secret typed into the wrong
-            // field.
-            if let Ok(signer) = Signer::new(field("access_key"), None)
-                && resolve_signer(&signer, gateway).await.is_ok()
-            {
-                trail.claimed(&signer.access_key);
+            if let Ok(signer) = Signer::new(field("access_key"), None) {
+                record_rejection(&signer, gateway, &trail);
             }
             let error = match error.code {
                 Code::AccessDenied => S3Error::with(error.code, t("The access key or the secret key is wrong.")),

@@ -11,7 +11,7 @@
 //! the login instead of being truncated, because a Deny might depend on a dropped group.
 
 use axum::body::Body;
-use cairn_gateway_admin::sts::{ATTEMPT_SECONDS, Attempt};
+use cairn_gateway_admin::sts::{ATTEMPT_SECONDS, Attempt, is_about_unknown_claim};
 use cairn_gateway_console as console;
 use cairn_gateway_console::language::t;
 use cairn_gateway_core::request::Reply;
@@ -66,6 +66,8 @@ pub(super) async fn finish(Incoming { exchange, head, target, .. }: Incoming) ->
 
 fn explained(error: S3Error) -> S3Error {
     let message = match error.code {
+        // Its message names the claim and the remedy.
+        Code::AccessDenied if is_about_unknown_claim(&error) => return error,
         Code::AccessDenied => t("The identity provider gives you no usable policy of this cluster."),
         Code::IDPCommunicationError => {
             t("The identity provider does not answer, or refuses this console. The server's log says more.")

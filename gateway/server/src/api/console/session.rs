@@ -7,9 +7,10 @@
 use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::Next;
-use cairn_gateway_admin::sts::Login;
+use cairn_gateway_admin::sts::{Login, record_rejection};
 use cairn_gateway_console::language::t;
 use cairn_gateway_console::{self as console, ConsoleRequest};
+use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::identity::{Caller, Identity};
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_core::routing::extract::Once;
@@ -50,7 +51,7 @@ pub(super) async fn require_login(mut incoming: Incoming, next: Next) -> Reply {
 pub(super) async fn log_out(mut incoming: Incoming) -> Reply {
     if let Some(visit) = admit(&mut incoming).await? {
         incoming.exchange.set_operation("ConsoleLogout");
-        visit.login.end(&visit.gateway);
+        visit.login.end(&visit.gateway, &visit.caller);
     }
     clear_login(&incoming.exchange.server, &incoming.head, redirect(HOME)?)
 }
@@ -58,7 +59,7 @@ pub(super) async fn log_out(mut incoming: Incoming) -> Reply {
 /// Checks the login, the rate limit and the CSRF token. Returns `None` if the browser is not logged in.
 async fn admit(Incoming { exchange, head, target, body }: &mut Incoming) -> Result<Option<ConsoleRequest>, S3Error> {
     let (server, trail) = (&exchange.server, exchange.trail());
-    let Some((login, caller, access_key)) = find(server, head).await? else { return Ok(None) };
+    let Some((login, caller, access_key)) = find(server, head, &trail).await? else { return Ok(None) };
     trail.claimed(&access_key);
     trail.signed_by(&caller);
     authenticate::count(server, (&caller, &access_key), head)?;
@@ -84,14 +85,26 @@ fn login_page(Incoming { exchange, head, target, .. }: &Incoming) -> Reply {
     Ok(page)
 }
 
-/// Returns the request's valid login, if any, with its caller and access key.
-async fn find(server: &ServerState, head: &request::Parts) -> Result<Option<(Login, Caller, String)>, S3Error> {
+/// Returns the request's valid login, if any, with its caller and access key. Without one, records a
+/// login whose access key is disabled or has expired.
+async fn find(
+    server: &ServerState,
+    head: &request::Parts,
+    trail: &Trail,
+) -> Result<Option<(Login, Caller, String)>, S3Error> {
     let keyring = &server.gateway.settings().keyring;
+    let mut ended = None;
     for sealed in sealed_logins(server, head) {
-        if let Some(login) = Login::open(keyring, &sealed)
-            && let Some((caller, access_key)) = login.find(&server.gateway).await?
-        {
-            return Ok(Some((login, caller, access_key)));
+        let Some(login) = Login::open(keyring, &sealed) else { continue };
+        match login.find(&server.gateway).await? {
+            Some((caller, access_key)) => return Ok(Some((login, caller, access_key))),
+            None => ended = Some(login),
+        }
+    }
+    if let Some(login) = ended.filter(|login| login.guest_name().is_none()) {
+        let signer = login.signer(&server.gateway)?;
+        if server.gateway.users().key_status(&signer.access_key).is_some_and(|status| status.problem.is_some()) {
+            record_rejection(&signer, &server.gateway, trail);
         }
     }
     Ok(None)

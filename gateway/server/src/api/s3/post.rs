@@ -7,7 +7,7 @@
 //! A form stores only what its signed policy allows, whole or not at all.
 
 use axum::body::Body;
-use cairn_gateway_admin::sts::resolve_signer;
+use cairn_gateway_admin::sts::resolve_and_record;
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::identity::{Caller, Identity, Signer};
 use cairn_gateway_core::request::{Content, Reply, Request, SignatureFacts};
@@ -115,8 +115,7 @@ async fn authenticate_form(
         (None, Some(_)) => return Err(missing("X-Amz-Signature")),
     };
     let token = fields.get("x-amz-security-token").filter(|token| !token.is_empty()).map(str::to_owned);
-    let known = resolve_signer(&Signer::new(&signed.access_key, token)?, &server.gateway).await?;
-    trail.claimed(&signed.access_key);
+    let known = resolve_and_record(&Signer::new(&signed.access_key, token)?, &server.gateway, trail).await?;
     signed.verify(policy, known.secret_key(&server.gateway.settings().keyring, &signed.access_key)?)?;
     trail.signed_by(&known.caller);
     let signed_ms = signed.signed_ms();

@@ -89,6 +89,12 @@ pub async fn run(Arguments { common, enable_versioning, adopt }: Arguments) -> R
              config set minio-defaults on` there"
         ));
     }
+    if primary.state.site.new_buckets_need_policy && !standby.state.site.new_buckets_need_policy {
+        outcome.warnings.insert(format!(
+            "own-buckets is off here and on at {target}, so users can create buckets there; run `cairn config set \
+             own-buckets off` there"
+        ));
+    }
     outcome.left_out.insert("cluster settings, user quotas, and the ACLs and annotations of objects".to_owned());
     let make_plan = |plan: &mut Plan, from: &State, to: &State, names: &BTreeSet<String>| {
         buckets::versioning(plan, from, names, enable_versioning);

@@ -1,0 +1,94 @@
+//! Facts about a user that the identity provider or LDAP directory has, but did not supply. Does no I/O.
+//!
+//! Such a fact is unknown, not empty: treating it as empty would lift a Deny that depends on it. A login is refused if
+//! the session's own policies depend on the fact. Bucket policies cannot be checked in advance, and all policies can
+//! change, so the session also carries the unknown condition key, which satisfies no Allow and avoids no Deny.
+//!
+//! Sources: OpenID Connect Core 1.0, 5.6.2; Microsoft identity platform, "Groups overage claim".
+
+use std::sync::Arc;
+
+use cairn_gateway_core::gate::UNKNOWN_KEY;
+use cairn_gateway_federation::oidc::Claims;
+use cairn_gateway_policy::Policy;
+use cairn_gateway_protocol::error::{Code, S3Error};
+use serde_json::Value;
+
+/// The detail of an error that names the unknown claim.
+const CLAIM_DETAIL: &str = "UnknownClaim";
+
+/// Why the values of a claim are unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClaimProblem {
+    /// The token only refers to another source of the claim.
+    Withheld,
+    /// The claim is neither a string nor a list of strings.
+    NotText,
+}
+
+impl ClaimProblem {
+    /// Returns why the claim `name` is unknown, or `None` if the token has all its values or the user has none.
+    pub fn find(claims: &Claims, name: &str) -> Option<Self> {
+        if withheld_claims(claims).any(|withheld| withheld == name) {
+            return Some(Self::Withheld);
+        }
+        let is_text = match claims.get(name)? {
+            Value::Null | Value::String(_) => true,
+            Value::Array(values) => values.iter().all(Value::is_string),
+            Value::Bool(_) | Value::Number(_) | Value::Object(_) => false,
+        };
+        (!is_text).then_some(Self::NotText)
+    }
+
+    /// Returns the error for a login that depends on the claim `name`.
+    pub fn refusal(self, name: &str) -> S3Error {
+        let (cause, remedy) = match self {
+            Self::Withheld if name == "groups" => (
+                "the token omits it, as Entra ID does for a user in over 200 groups",
+                "Have the provider send only the groups that are assigned to this application.",
+            ),
+            Self::Withheld => {
+                ("the token only refers to another source for it", "Have the provider put it into the token.")
+            }
+            Self::NotText => ("it is not text", "Have the provider send it as a string or a list of strings."),
+        };
+        let message = format!("Your permissions depend on the claim {name:?}, but {cause}. {remedy}");
+        S3Error::with(Code::AccessDenied, message).detail(CLAIM_DETAIL, name)
+    }
+}
+
+/// Whether a login was refused because a claim is unknown.
+pub fn is_about_unknown_claim(error: &S3Error) -> bool {
+    error.details.iter().any(|(name, _)| *name == CLAIM_DETAIL)
+}
+
+/// Returns the names of the aggregated and distributed claims, which Cairn does not resolve.
+pub(super) fn withheld_claims(claims: &Claims) -> impl Iterator<Item = &str> {
+    let named = claims.get("_claim_names").and_then(Value::as_object).into_iter().flat_map(|names| names.keys());
+    // Entra ID sends `hasgroups` instead where the token must fit into a URL.
+    let has_groups = claims.get("hasgroups").is_some_and(|value| value == true || value == "true");
+    named.map(String::as_str).chain((has_groups && !claims.contains_key("groups")).then_some("groups"))
+}
+
+/// Returns the session's fact that marks the condition key `key` as unknown, or `None` if one of the session's
+/// `policies` uses that key, so that the login must be refused.
+pub(super) fn unknown_key_fact(key: &str, policies: &[Arc<Policy>]) -> Option<(String, String)> {
+    (!policies.iter().any(|policy| policy.mentions(key))).then(|| (UNKNOWN_KEY.to_owned(), key.to_owned()))
+}
+
+#[test]
+fn a_claim_is_known_if_it_is_absent_or_all_text() {
+    use ClaimProblem::{NotText, Withheld};
+    for (claims, expected) in [
+        ("{}", None),
+        (r#"{"groups": null, "hasgroups": false, "_claim_names": {"address": "src1"}}"#, None),
+        (r#"{"groups": ["a"], "hasgroups": true}"#, None),
+        (r#"{"hasgroups": true}"#, Some(Withheld)),
+        (r#"{"hasgroups": "true"}"#, Some(Withheld)),
+        (r#"{"groups": [], "_claim_names": {"groups": "src1"}}"#, Some(Withheld)),
+        (r#"{"groups": ["a", 7]}"#, Some(NotText)),
+        (r#"{"groups": {"a": {}}}"#, Some(NotText)),
+    ] {
+        assert_eq!(ClaimProblem::find(&serde_json::from_str(claims).unwrap(), "groups"), expected, "{claims}");
+    }
+}
