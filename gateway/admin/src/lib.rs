@@ -8,7 +8,8 @@ pub mod history;
 pub mod iam;
 mod identities;
 pub mod minio;
-pub mod new_user;
 mod response;
 pub mod sts;
 mod trace;
+
+pub use cairn_gateway_core::identity::new_user;

@@ -7,6 +7,7 @@ pub mod audit;
 pub mod bucket;
 mod budget;
 mod cache;
+pub mod claims;
 pub mod encryption;
 pub mod faults;
 pub mod gate;

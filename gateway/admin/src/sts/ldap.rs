@@ -4,8 +4,10 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use cairn_gateway_core::claims::unknown_key_fact;
 use cairn_gateway_core::gate;
 use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::identity::names::policy_name_of_group;
 use cairn_gateway_core::rates::{Holder, Rates};
 use cairn_gateway_core::request::Request;
 use cairn_gateway_federation::ldap::{DirectoryUser, LoginError, TIMEOUT, failed};
@@ -19,10 +21,8 @@ use tokio::time::timeout;
 use super::grant::{HOUR, SessionRequest, optional, write_user};
 use super::session::{Session, SessionIdentity, SessionIssuer};
 use super::signer;
-use super::unknown_keys::unknown_key_fact;
 use super::web::MAX_POLICIES;
 use crate::form::invalid;
-use crate::identities::policy_name_of_group;
 
 /// Limits concurrent logins, to protect the LDAP directory from overload.
 static LOGIN_PERMITS: Semaphore = Semaphore::const_new(16);

@@ -16,7 +16,6 @@ mod rejection;
 mod session;
 mod signer;
 mod tags;
-mod unknown_keys;
 mod web;
 
 pub use self::code::{ATTEMPT_SECONDS, Attempt};
@@ -24,4 +23,3 @@ pub(crate) use self::grant::{Grant, respond};
 pub use self::login::Login;
 pub use self::rejection::{record_rejection, resolve_and_record};
 pub use self::signer::resolve_signer;
-pub use self::unknown_keys::is_about_unknown_claim;

@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_core::gate::{CLAIMS, admit_to_role};
+use cairn_gateway_core::claims::{ClaimProblem, condition_keys, withheld_claims};
+use cairn_gateway_core::gate::admit_to_role;
 use cairn_gateway_core::gateway::Gateway;
-use cairn_gateway_core::identity;
+use cairn_gateway_core::identity::{self, names::policy_name_of_group};
 use cairn_gateway_core::request::Request;
 use cairn_gateway_federation::oidc::{Claims, Provider, texts};
 use cairn_gateway_policy::{Policy, Principal};
@@ -20,19 +21,13 @@ use super::grant::{HOUR, SessionRequest, optional, write_user};
 use super::session::{Session, SessionIdentity, SessionIssuer};
 use super::signer;
 use super::tags::{CLAIM as TAGS_CLAIM, SessionTags};
-use super::unknown_keys::{ClaimProblem, unknown_key_fact, withheld_claims};
 use crate::form::invalid;
-use crate::identities::policy_name_of_group;
 
 /// The maximum length of an identity provider's token, in bytes.
 const MAX_TOKEN_LEN: usize = 20_000;
 
 /// The maximum length of a token's subject (`sub` claim), in bytes, as in OpenID Connect.
 const MAX_SUBJECT_LEN: usize = 255;
-
-/// The maximum total size, in bytes, of the claims that policies may use. It is limited because every request carries
-/// them in its session token. Entra ID sends at most 200 group IDs, which take 9,200 bytes.
-const MAX_FACTS_LEN: usize = 16 << 10;
 
 /// The maximum number of existing policies that a token's claim, or a user's LDAP groups, may name.
 pub(super) const MAX_POLICIES: usize = 200;
@@ -67,7 +62,8 @@ pub(super) async fn session(
     };
     let arn = identity::arn(Entity::Provider, "/", issuer);
     // `jwt:sub` does not identify the issuer, so policies that test it refer to the operator's provider.
-    let claim_facts = |policies: &[_]| if provider.fence.is_none() { facts(&claims, policies) } else { Ok(Vec::new()) };
+    let claim_facts =
+        |policies: &[_]| if provider.fence.is_none() { condition_keys(&claims, policies) } else { Ok(Vec::new()) };
     let (acts, facts, seconds) = match requested.role {
         Some(_) => {
             let name = requested.session_name()?;
@@ -115,7 +111,10 @@ pub(super) async fn of_claims(
     let name = subject(claims)?.to_owned();
     let (policies, names) = policies(gateway, provider, claims).await?;
     let acts = SessionIdentity::Subject { name, policies: names };
-    Ok(Session { facts: facts(claims, &policies)?, ..Session::begin(by, acts, None, seconds).with_tags(tags(claims)?) })
+    Ok(Session {
+        facts: condition_keys(claims, &policies)?,
+        ..Session::begin(by, acts, None, seconds).with_tags(tags(claims)?)
+    })
 }
 
 fn tags(claims: &Claims) -> Result<SessionTags, S3Error> {
@@ -155,26 +154,4 @@ async fn policies(
         (_, true) => format!("The claim {claim:?} of the token names more than {MAX_POLICIES} policies."),
     };
     Err(S3Error::with(Code::AccessDenied, problem))
-}
-
-/// Returns the claims that policies can use as condition keys. Fails if one of `policies` uses an unknown claim.
-fn facts(claims: &Claims, policies: &[Arc<Policy>]) -> Result<Vec<(String, String)>, S3Error> {
-    let mut facts = Vec::new();
-    for claim in CLAIMS {
-        let key = format!("jwt:{claim}");
-        match ClaimProblem::find(claims, claim) {
-            Some(problem) => facts.push(unknown_key_fact(&key, policies).ok_or_else(|| problem.refusal(claim))?),
-            None => facts.extend(texts(claims, claim).map(|value| (key.clone(), value.to_owned()))),
-        }
-    }
-    let len: usize = facts.iter().map(|(key, value)| key.len() + value.len()).sum();
-    match len <= MAX_FACTS_LEN {
-        true => Ok(facts),
-        false => Err(S3Error::with(
-            Code::InvalidIdentityToken,
-            format!(
-                "The claims of the token that policies can use have {len} bytes, and at most {MAX_FACTS_LEN} are allowed. Have the provider send fewer groups."
-            ),
-        )),
-    }
 }

@@ -1,6 +1,8 @@
 //! The identity of a request's caller. It holds no secret key; secrets stay with signature verification.
 
 mod arn;
+pub mod names;
+pub mod new_user;
 pub(crate) mod rights;
 mod signer;
 

@@ -1,11 +1,12 @@
 //! Creates the records and the keys of new users.
 
 use cairn_gateway_admin_types::identities::NewUser;
-use cairn_gateway_core::identity::policy_only_id;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::UserRecord;
 use cairn_storage_base::types::{UserId, now_ms};
 use rand::Rng;
+
+use super::policy_only_id;
 
 /// Maximum length of a user name, in bytes.
 const MAX_NAME_LEN: usize = 64;
@@ -15,7 +16,7 @@ const ACCESS_KEY_LEN: usize = 20;
 const SECRET_KEY_LEN: usize = 40;
 
 /// Builds a user with random keys. Returns `InvalidArgument` for an invalid name or display name.
-pub(crate) fn new_user(wanted: NewUser) -> Result<UserRecord, S3Error> {
+pub fn new_user(wanted: NewUser) -> Result<UserRecord, S3Error> {
     let name = checked_user_name(&wanted.name)?;
     let display_name = wanted.display_name.unwrap_or_else(|| name.clone());
     if display_name.len() > 4 * MAX_NAME_LEN || display_name.chars().any(char::is_control) {
@@ -40,7 +41,7 @@ pub fn checked_user_name(name: &str) -> Result<String, S3Error> {
 }
 
 /// Generates an access key and its secret.
-pub(crate) fn new_keys() -> (String, String) {
+pub fn new_keys() -> (String, String) {
     (
         random_text(b"ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789", ACCESS_KEY_LEN),
         random_text(b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789", SECRET_KEY_LEN),

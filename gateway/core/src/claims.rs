@@ -1,25 +1,31 @@
-//! Facts about a user that the identity provider or LDAP directory has, but did not supply. Does no I/O.
+//! Turns what an identity provider or LDAP directory reports about a user into condition keys. Does no I/O.
 //!
-//! Such a fact is unknown, not empty: treating it as empty would lift a Deny that depends on it. A login is refused if
-//! the session's own policies depend on the fact. Bucket policies cannot be checked in advance, and all policies can
-//! change, so the session also carries the unknown condition key, which satisfies no Allow and avoids no Deny.
+//! A fact that the provider has but did not supply is unknown, not empty: treating it as empty would lift a Deny that
+//! depends on it. A login is refused if the session's own policies depend on the fact. Bucket policies cannot be
+//! checked in advance, and all policies can change, so the session also carries the unknown condition key, which
+//! satisfies no Allow and avoids no Deny.
 //!
 //! Sources: OpenID Connect Core 1.0, 5.6.2; Microsoft identity platform, "Groups overage claim".
 
 use std::sync::Arc;
 
-use cairn_gateway_core::gate::UNKNOWN_KEY;
-use cairn_gateway_federation::oidc::Claims;
+use cairn_gateway_federation::oidc::{Claims, texts};
 use cairn_gateway_policy::Policy;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use serde_json::Value;
+
+use crate::gate::{CLAIMS, UNKNOWN_KEY};
+
+/// The maximum total size, in bytes, of the claims that policies may use. It is limited because every request carries
+/// them in its session token. Entra ID sends at most 200 group IDs, which take 9,200 bytes.
+const MAX_FACTS_LEN: usize = 16 << 10;
 
 /// The detail of an error that names the unknown claim.
 const CLAIM_DETAIL: &str = "UnknownClaim";
 
 /// Why the values of a claim are unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClaimProblem {
+pub enum ClaimProblem {
     /// The token only refers to another source of the claim.
     Withheld,
     /// The claim is neither a string nor a list of strings.
@@ -63,7 +69,7 @@ pub fn is_about_unknown_claim(error: &S3Error) -> bool {
 }
 
 /// Returns the names of the aggregated and distributed claims, which Cairn does not resolve.
-pub(super) fn withheld_claims(claims: &Claims) -> impl Iterator<Item = &str> {
+pub fn withheld_claims(claims: &Claims) -> impl Iterator<Item = &str> {
     let named = claims.get("_claim_names").and_then(Value::as_object).into_iter().flat_map(|names| names.keys());
     // Entra ID sends `hasgroups` instead where the token must fit into a URL.
     let has_groups = claims.get("hasgroups").is_some_and(|value| value == true || value == "true");
@@ -72,8 +78,33 @@ pub(super) fn withheld_claims(claims: &Claims) -> impl Iterator<Item = &str> {
 
 /// Returns the session's fact that marks the condition key `key` as unknown, or `None` if one of the session's
 /// `policies` uses that key, so that the login must be refused.
-pub(super) fn unknown_key_fact(key: &str, policies: &[Arc<Policy>]) -> Option<(String, String)> {
+pub fn unknown_key_fact(key: &str, policies: &[Arc<Policy>]) -> Option<(String, String)> {
     (!policies.iter().any(|policy| policy.mentions(key))).then(|| (UNKNOWN_KEY.to_owned(), key.to_owned()))
+}
+
+/// Returns the claims that policies can use as condition keys.
+///
+/// # Errors
+/// `AccessDenied` if one of `policies` uses an unknown claim; `InvalidIdentityToken` if the claims are too large.
+pub fn condition_keys(claims: &Claims, policies: &[Arc<Policy>]) -> Result<Vec<(String, String)>, S3Error> {
+    let mut facts = Vec::new();
+    for claim in CLAIMS {
+        let key = format!("jwt:{claim}");
+        match ClaimProblem::find(claims, claim) {
+            Some(problem) => facts.push(unknown_key_fact(&key, policies).ok_or_else(|| problem.refusal(claim))?),
+            None => facts.extend(texts(claims, claim).map(|value| (key.clone(), value.to_owned()))),
+        }
+    }
+    let len: usize = facts.iter().map(|(key, value)| key.len() + value.len()).sum();
+    match len <= MAX_FACTS_LEN {
+        true => Ok(facts),
+        false => Err(S3Error::with(
+            Code::InvalidIdentityToken,
+            format!(
+                "The claims of the token that policies can use have {len} bytes, and at most {MAX_FACTS_LEN} are allowed. Have the provider send fewer groups."
+            ),
+        )),
+    }
 }
 
 #[test]

@@ -1,0 +1,54 @@
+//! The rules for the names and paths of IAM groups, roles and policies.
+
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_storage_api::meta::record::MAX_PATH_LEN;
+
+/// The maximum length of a policy or IAM group name, in bytes, as in IAM.
+const MAX_NAME_LEN: usize = 128;
+
+/// Validates the name of a new entity.
+pub fn checked(name: &str) -> Result<String, S3Error> {
+    if name.is_empty() || name.len() > MAX_NAME_LEN || !name.bytes().all(is_allowed_in_name) {
+        let rule = "A name must consist of 1 to 128 letters, digits and +=,.@_- characters.";
+        return Err(S3Error::with(Code::InvalidArgument, rule));
+    }
+    Ok(name.to_owned())
+}
+
+fn is_allowed_in_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"+=,.@_-".contains(&byte)
+}
+
+/// Returns the name of the policy that a group of an LDAP directory or identity provider selects.
+///
+/// A space becomes `+`, and any other byte that a name cannot contain becomes `=` and two hexadecimal digits. Replacing
+/// them all with `-` would give groups with non-Latin names the same policy, and give groups existing policies.
+pub fn policy_name_of_group(group: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b' ' => "+".to_owned(),
+        byte if is_allowed_in_name(byte) => char::from(byte).to_string(),
+        byte => format!("={byte:02X}"),
+    };
+    group.bytes().map(escape).collect()
+}
+
+/// Validates the name of a new policy. If it could be the name of a group, the error names that group's policy.
+pub fn checked_policy_name(name: &str) -> Result<String, S3Error> {
+    checked(name).map_err(|error| match checked(&policy_name_of_group(name)) {
+        Ok(escaped) => {
+            let hint = format!("For an LDAP or OpenID Connect group of this name, name the policy {escaped}.");
+            S3Error::with(error.code, format!("{} {hint}", error.message()))
+        }
+        Err(_) => error,
+    })
+}
+
+/// Validates the path of an entity.
+pub fn checked_path(path: &str) -> Result<String, S3Error> {
+    let is_path = path.starts_with('/') && path.ends_with('/') && path != "//";
+    if !is_path || path.len() > MAX_PATH_LEN || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let rule = "A path must begin and end with /, and have up to 512 printable ASCII characters, without spaces.";
+        return Err(S3Error::with(Code::InvalidArgument, rule));
+    }
+    Ok(path.to_owned())
+}
