@@ -259,6 +259,13 @@ def claim_uids(release):
     return {name: claim["metadata"]["uid"] for name, claim in claims.items() if not is_terminating(claim)}
 
 
+def report_machine_of(release, pod, ready):
+    """Registers the pod's machine with this status. `Unknown` means that its kubelet has stopped reporting."""
+    name = release.namespace.objects("pods")[pod]["spec"]["nodeName"]
+    machine = {"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": ready}]}}
+    release.namespace.control_plane.call("POST", "/api/v1/nodes", machine)
+
+
 @pytest.mark.parametrize("already_terminating", [False, True])
 def test_the_guide_replaces_the_pod_and_the_claims_of_a_dead_machine(release, already_terminating):
     release.install("--set=storage.disks=2")
@@ -266,6 +273,7 @@ def test_the_guide_replaces_the_pod_and_the_claims_of_a_dead_machine(release, al
     lost = PODS[1]
     release.kubelet.kill_machine_of(lost)
     release.wait_until_down(lost)
+    report_machine_of(release, lost, "Unknown")
     if already_terminating:
         # Kubernetes does this five minutes after a machine has stopped responding.
         release.namespace.kubectl("delete", "pod", lost, "--wait=false")
@@ -276,8 +284,11 @@ def test_the_guide_replaces_the_pod_and_the_claims_of_a_dead_machine(release, al
     assert {name for name in before if before[name] != after[name]} == {f"disk0-{lost}", f"disk1-{lost}"}
 
 
-def test_the_guide_deletes_nothing_of_a_ready_pod(release):
+def test_the_guide_deletes_nothing_of_an_unready_pod_on_a_live_machine(release):
     release.install()
+    release.kubelet.is_failing = lambda pod: pod["metadata"]["name"] == PODS[1]
+    release.wait_until_down(PODS[1])
+    report_machine_of(release, PODS[1], "True")
     claims = claim_uids(release)
     pods = release.storage_pods()
     release.follow_guide("kubectl delete", POD=PODS[1])
