@@ -56,6 +56,14 @@ groups:
         annotations:
           summary: "Events for {{ $labels.target }} were dropped."
 
+      # An event that fails is retried at least once a minute, for as long as its queue has space.
+      - alert: CairnEventsFailing
+        expr: sum by (target) (increase(cairn_events_failures_total[5m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Events for {{ $labels.target }} have been failing for 30 minutes."
+
       - alert: CairnInternalCertificateExpires
         expr: cairn_rpc_certificate_expiry_timestamp_seconds - time() < 7 * 86400
         for: 15m

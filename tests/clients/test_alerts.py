@@ -285,7 +285,7 @@ def test_a_replication_target_dies_and_changes_are_skipped(tmp_path):
             s3.put_object(Bucket=bucket, Key="queued", Body=b"text")
 
 
-def test_a_webhook_refuses_an_event(server, webhook, tmp_path):
+def test_a_webhook_refuses_an_event_and_then_fails(server, webhook, tmp_path):
     server.arguments += ["--event-webhook", f"hook={webhook.url}"]
     server.start()
     monitor, s3 = Monitor(tmp_path, server), connect(server)
@@ -297,4 +297,7 @@ def test_a_webhook_refuses_an_event(server, webhook, tmp_path):
     # The target's very first event is refused, which the alert sees only if the counter exists before it.
     with monitor.firing(Alert("CairnEventsDropped", target="hook:webhook")):
         webhook.status = 413
+        round_trip(s3)
+    with monitor.firing(Alert("CairnEventsFailing", is_rate=True, target="hook:webhook")):
+        webhook.status = 500
         round_trip(s3)

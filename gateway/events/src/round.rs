@@ -25,6 +25,8 @@ pub(crate) struct Progress {
     /// Events that need no further attempt, but are still queued.
     pub finished: HashMap<EventId, Disposition>,
     pub failures: Failures,
+    /// Whether the last round ended early because the target appeared to be down.
+    pub was_down: bool,
 }
 
 /// An event that failed and stays queued.
@@ -37,7 +39,7 @@ pub(crate) struct FailedEvent {
 
 pub(crate) struct Round<'a> {
     started: Instant,
-    progress: &'a mut Progress,
+    pub progress: &'a mut Progress,
     pub failed: Vec<FailedEvent>,
     /// Whether the target has accepted or refused an event.
     pub has_progressed: bool,
@@ -65,15 +67,17 @@ impl<'a> Round<'a> {
         self.throttling().is_some() || !self.has_progressed && self.failed.len() >= DOWN_THRESHOLD
     }
 
-    /// Returns the failure that shows the target to be throttling or down, if it is. Object keys that failed in earlier
-    /// rounds are no evidence that it is down.
-    pub(crate) fn target_failure(&self) -> Option<&CallFailure> {
-        let is_down =
-            !self.has_progressed && self.failed.iter().filter(|event| event.is_first).count() >= DOWN_THRESHOLD;
-        self.throttling().or_else(|| self.failed.last().filter(|_| is_down).map(|event| &event.failure))
+    /// Object keys that failed in earlier rounds are no evidence that the target is down.
+    pub(crate) fn is_down(&self) -> bool {
+        !self.has_progressed && self.failed.iter().filter(|event| event.is_first).count() >= DOWN_THRESHOLD
     }
 
-    fn throttling(&self) -> Option<&CallFailure> {
+    /// Returns the failure that shows the target to be throttling or down, if it is.
+    pub(crate) fn target_failure(&self) -> Option<&CallFailure> {
+        self.throttling().or_else(|| self.failed.last().filter(|_| self.is_down()).map(|event| &event.failure))
+    }
+
+    pub(crate) fn throttling(&self) -> Option<&CallFailure> {
         let failures = self.failed.iter().map(|event| &event.failure);
         let throttled = failures.filter(|failure| failure.kind == FailureKind::Throttled);
         throttled.max_by_key(|failure| failure.retry_after.unwrap_or(Duration::ZERO))

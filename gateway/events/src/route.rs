@@ -35,6 +35,10 @@ const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub const BATCH_LEN: u32 = 200;
 const MAX_BATCH: u32 = 1000;
 
+/// A removal rewrites the events that stay queued. If they outnumber the removed ones, it waits this long after the
+/// previous removal.
+const COSTLY_REMOVAL_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Number of object keys whose events are sent concurrently.
 const CONCURRENT_KEYS: usize = 16;
 
@@ -75,13 +79,22 @@ pub(crate) struct Route {
     /// When the group last reported that another gateway holds the lease.
     denied_at: Option<Instant>,
     /// How many events of the last batch are still queued.
-    held: u32,
+    held_count: u32,
     progress: Progress,
 }
 
 impl Route {
     pub(super) fn new(client: Client, group: GroupId, target: Arc<Target>, server: u64) -> Self {
-        Self { client, group, target, server, leased_at: None, denied_at: None, held: 0, progress: Progress::default() }
+        Self {
+            client,
+            group,
+            target,
+            server,
+            leased_at: None,
+            denied_at: None,
+            held_count: 0,
+            progress: Progress::default(),
+        }
     }
 
     /// Runs the delivery loop. Never returns.
@@ -124,7 +137,7 @@ impl Route {
         }
         let mut has_progressed = false;
         loop {
-            let limit = self.held.saturating_add(BATCH_LEN).min(MAX_BATCH);
+            let limit = self.held_count.saturating_add(BATCH_LEN).min(MAX_BATCH);
             let query = queries::Events { target: self.target.name.clone(), limit };
             let (queue, events) = self.client.read(self.group, query).await?;
             if events.is_empty() {
@@ -147,7 +160,7 @@ impl Route {
             match end {
                 PassEnd::CaughtUp => has_progressed = true,
                 // Failed events may fill the batch, with new ones behind them.
-                PassEnd::Waiting if self.held == limit && limit < MAX_BATCH => {}
+                PassEnd::Waiting if self.held_count == limit && limit < MAX_BATCH => {}
                 PassEnd::Waiting => return Ok(if has_progressed { PassEnd::CaughtUp } else { PassEnd::Waiting }),
                 PassEnd::TargetFailed { failure, has_progressed: in_round } => {
                     return Ok(PassEnd::TargetFailed { failure, has_progressed: has_progressed || in_round });
@@ -157,7 +170,7 @@ impl Route {
     }
 
     /// Returns the command that removes the finished events among `batch`, whose first event has the number `first`.
-    /// Counts the others in `held`.
+    /// Counts the others in `held_count`.
     fn plan_removal(&mut self, first: u64, batch: &[EventId]) -> Option<Command> {
         let finished = &self.progress.finished;
         let (removed, command) = if self.client.level() >= Level::V7 {
@@ -174,7 +187,11 @@ impl Route {
             let removed = batch.iter().take_while(|id| finished.contains_key(id)).count();
             (removed, self.remove_before(first + removed as u64))
         };
-        self.held = u32::try_from(batch.len() - removed).unwrap_or(MAX_BATCH);
+        let is_costly = matches!(command, Command::RemoveEvents(_)) && batch.len() > 2 * removed;
+        // Every command renews the lease, so this is also the time of the previous removal.
+        let is_early = self.leased_at.is_some_and(|since| since.elapsed() < COSTLY_REMOVAL_INTERVAL);
+        let removed = if is_costly && is_early { 0 } else { removed };
+        self.held_count = u32::try_from(batch.len() - removed).unwrap_or(MAX_BATCH);
         (removed > 0).then_some(command)
     }
 
@@ -204,15 +221,15 @@ impl Route {
                 }
                 let event = Box::pin(Notification::for_target(client, group, event)).await;
                 // Other groups share the permits. Getting none within the lease does not count as a failure.
-                let turn = timeout_at(started + SEND_WINDOW, target.turn()).await;
-                if turn.is_err() || started.elapsed() >= SEND_WINDOW || round.lock().should_end() {
+                let permit = timeout_at(started + SEND_WINDOW, target.acquire_permit()).await;
+                if permit.is_err() || started.elapsed() >= SEND_WINDOW || round.lock().should_end() {
                     return;
                 }
                 let disposition = match target.send(&event).await {
                     Ok(()) => Disposition::Delivered,
                     Err(failure) if failure.kind == FailureKind::Refused => {
                         target.refusal_counter().increment(1);
-                        tracing::error!(target = target.name, bucket = key.0, key = key.1, why = %failure, "dropped an event that the target rejects");
+                        tracing::error!(target = target.name, bucket = key.0, key = key.1, error = %failure, "dropped an event that the target rejects");
                         Disposition::Refused
                     }
                     Err(failure) => {
@@ -226,6 +243,7 @@ impl Route {
         stream::iter(keys).for_each_concurrent(CONCURRENT_KEYS, send_in_order).await;
 
         let round = shared_round.into_inner();
+        round.progress.was_down = round.is_down() && round.throttling().is_none();
         if let Some(failure) = round.target_failure() {
             return PassEnd::TargetFailed { failure: failure.clone(), has_progressed: round.has_progressed };
         }
@@ -237,7 +255,7 @@ impl Route {
 
     /// Groups a batch's unfinished events by object key, and returns the keys that are due, in the order of sending.
     fn due_keys(&mut self, batch: Vec<Event>, now: Instant) -> Vec<(Key, Vec<Event>)> {
-        let Progress { finished, failures } = &mut self.progress;
+        let Progress { finished, failures, was_down } = &mut self.progress;
         let queued: HashSet<EventId> = batch.iter().map(Event::id).collect();
         finished.retain(|id, _| queued.contains(id));
         let mut by_key: HashMap<Key, (usize, Vec<Event>)> = HashMap::new();
@@ -252,8 +270,10 @@ impl Route {
         }
         failures.retain(|key| by_key.contains_key(key));
         let mut due: Vec<_> = by_key.into_iter().filter(|(key, _)| failures.is_due(key, now)).collect();
-        // Keys that have failed go last, so that they cannot keep other keys from being tried.
-        due.sort_by_key(|(key, (position, _))| (failures.last_failed_round(key), *position));
+        // Keys that have failed go last, so that they cannot keep other keys from being tried. A run of similar keys
+        // that all fail looks like an outage, so the next round starts from the other end.
+        let rank = |position: usize| if *was_down { usize::MAX - position } else { position };
+        due.sort_by_key(|(key, (position, _))| (failures.last_failed_round(key), rank(*position)));
         due.into_iter().map(|(key, (_, events))| (key, events)).collect()
     }
 }

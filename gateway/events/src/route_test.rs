@@ -31,12 +31,38 @@ async fn an_event_that_gets_no_permit_within_the_lease_has_not_failed() {
     tokio::time::pause();
     let mut route = dead_route(&cluster);
     let target = route.target.clone();
-    let _turns: Vec<_> = std::iter::from_fn(|| target.turn().now_or_never()?).collect();
+    let _permits: Vec<_> = std::iter::from_fn(|| target.acquire_permit().now_or_never()?).collect();
     let event = event(EventKind::Put, 1, 0);
     let end = timeout(2 * SEND_WINDOW, route.send(vec![event.clone()])).await;
     assert!(matches!(end, Ok(PassEnd::Waiting)), "{end:?}");
     assert!(route.progress.finished.is_empty());
     assert_eq!(route.progress.failures.last_failed_round(&(event.bucket, event.key)), None);
+}
+
+#[tokio::test]
+async fn after_a_run_of_failing_keys_the_newest_key_is_tried_first() {
+    let cluster = Cluster::new().await;
+    let mut route = dead_route(&cluster);
+    let put = |ordinal: u32| Event { key: ordinal.to_string(), ..event(EventKind::Put, 2, ordinal) };
+    let batch: Vec<_> = (0..100).map(put).collect();
+    let first_key = |route: &mut Route| route.due_keys(batch.clone(), Instant::now())[0].0.1.clone();
+    assert_eq!(first_key(&mut route), "0");
+    route.send(batch.clone()).await;
+    assert_eq!(first_key(&mut route), "99");
+}
+
+#[tokio::test]
+async fn a_removal_that_would_rewrite_many_events_is_spaced_out() {
+    let cluster = Cluster::new().await;
+    tokio::time::pause();
+    let mut route = dead_route(&cluster);
+    let batch: Vec<_> = (0..10).map(|ordinal| event(EventKind::Put, 2, ordinal).id()).collect();
+    route.leased_at = Some(Instant::now());
+    route.progress.finished.insert(batch[9], Disposition::Delivered);
+    assert!(route.plan_removal(0, &batch[8..]).is_some());
+    assert!(route.plan_removal(0, &batch).is_none() && route.held_count == 10);
+    tokio::time::advance(COSTLY_REMOVAL_INTERVAL).await;
+    assert!(route.plan_removal(0, &batch).is_some() && route.held_count == 9);
 }
 
 #[test]

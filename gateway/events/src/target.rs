@@ -70,7 +70,7 @@ impl Target {
 
     /// Waits until the limit on concurrent sends to this target allows one more. The caller must hold the returned
     /// permit during `send`.
-    pub(crate) async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn acquire_permit(&self) -> Option<SemaphorePermit<'_>> {
         match &self.sink {
             Sink::Broker(broker) => broker.turn().await,
             Sink::Webhook(_) => None,

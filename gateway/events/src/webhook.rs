@@ -1,20 +1,25 @@
 //! Posts events to a webhook. An event counts as delivered when the response is 2xx.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use cairn_gateway_outbound::{CallFailure, Certificates, FailureKind, HttpService};
+use cairn_storage_api::meta::record::{Event, EventKind};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 use crate::limits::RESPONSE_TIMEOUT;
 use crate::message;
 use crate::notice::Notification;
 
+/// How many responses with status 400 in a row count as refusals, after the webhook has accepted an event. Beyond that,
+/// it must accept a test event first, because a wrong scheme or host name gives every request this status.
+const MAX_UNCHECKED_REFUSALS: u32 = 16;
+
 pub(crate) struct Webhook {
     service: HttpService,
     headers: HeaderMap,
-    /// Whether the webhook has accepted an event from this process.
-    has_accepted: AtomicBool,
+    /// What remains of [`MAX_UNCHECKED_REFUSALS`]. Zero at first, and after any failure that is not a refusal.
+    unchecked_refusals_left: AtomicU32,
 }
 
 impl Webhook {
@@ -30,33 +35,62 @@ impl Webhook {
             headers.insert(header::AUTHORIZATION, value);
         }
         let service = HttpService::new(url, RESPONSE_TIMEOUT, Certificates { trusted, identity: None })?;
-        Ok(Self { service, headers, has_accepted: AtomicBool::new(false) })
+        Ok(Self { service, headers, unchecked_refusals_left: AtomicU32::new(0) })
     }
 
     pub(crate) async fn send(&self, event: &Notification) -> Result<(), CallFailure> {
-        let (status, headers) = self.service.post(self.headers.clone(), message::write(event)).await?;
-        if status.is_success() {
-            self.has_accepted.store(true, Ordering::Relaxed);
-            return Ok(());
+        match self.post(event).await {
+            Err(PostFailure::BadRequest(mut failure)) if !self.take_unchecked_refusal() => {
+                let test = Notification::from(Event { kind: EventKind::Test, ..Event::clone(event) });
+                if event.kind != EventKind::Test && self.post(&test).await.is_ok() {
+                    // The webhook may have been corrected in between.
+                    return self.post(event).await.map_err(PostFailure::into_inner);
+                }
+                failure.kind = FailureKind::Misconfigured;
+                failure.message += ", and accepts no test event; check its URL, or make it refuse events with 422";
+                Err(failure)
+            }
+            result => result.map_err(PostFailure::into_inner),
         }
-        let mut failure = CallFailure::of_response(status, &headers);
-        // Servers also respond with 400 to every request if the scheme or the host name is wrong.
-        if status == StatusCode::BAD_REQUEST && !self.has_accepted.load(Ordering::Relaxed) {
-            failure.kind = FailureKind::Misconfigured;
-            failure.message += ", and has accepted no event yet; check the scheme and host of its URL";
+    }
+
+    fn take_unchecked_refusal(&self) -> bool {
+        let decrement = |left: u32| left.checked_sub(1);
+        self.unchecked_refusals_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok()
+    }
+
+    async fn post(&self, event: &Notification) -> Result<(), PostFailure> {
+        let failure = match self.service.post(self.headers.clone(), message::write(event)).await {
+            Ok((status, _)) if status.is_success() => {
+                self.unchecked_refusals_left.store(MAX_UNCHECKED_REFUSALS, Ordering::Relaxed);
+                return Ok(());
+            }
+            Ok((status @ StatusCode::BAD_REQUEST, headers)) => {
+                return Err(PostFailure::BadRequest(CallFailure::of_response(status, &headers)));
+            }
+            Ok((status, headers)) => CallFailure::of_response(status, &headers),
+            Err(failure) => failure,
+        };
+        if failure.kind != FailureKind::Refused {
+            self.unchecked_refusals_left.store(0, Ordering::Relaxed);
         }
-        Err(failure)
+        Err(PostFailure::Other(failure))
+    }
+}
+
+enum PostFailure {
+    /// Status 400, which may concern the event or every request.
+    BadRequest(CallFailure),
+    Other(CallFailure),
+}
+
+impl PostFailure {
+    fn into_inner(self) -> CallFailure {
+        let (Self::BadRequest(failure) | Self::Other(failure)) = self;
+        failure
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn debug_output_contains_no_token() {
-        let headers = Webhook::new("http://host/", Some("s3cret"), None).unwrap().headers;
-        assert_eq!(headers[header::AUTHORIZATION], "Bearer s3cret");
-        assert!(!format!("{headers:?}").contains("s3cret"));
-    }
-}
+#[path = "webhook_test.rs"]
+mod tests;

@@ -116,15 +116,6 @@ async fn one_failing_event_does_not_block_other_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_400_is_no_refusal_until_the_webhook_has_accepted_an_event() {
-    let webhook = FakeWebhook::default();
-    webhook.0.lock().1 = vec![StatusCode::BAD_REQUEST];
-    // This waits for the test event, which is the first to be sent.
-    let cluster = webhook.cluster().await;
-    assert_eq!(count_lost_once_waiting(&cluster, 0).await, 0);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_event_that_is_refused_counts_as_lost_and_holds_up_no_other() {
     let told = FakeWebhook::default();
     let cluster = told.cluster().await;
