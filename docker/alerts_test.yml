@@ -311,3 +311,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations: {summary: "The internal certificate of a expires within a week."}
+
+  - name: events keep failing for one target, and failed briefly for another
+    interval: 1m
+    input_series:
+      - {series: 'cairn_events_failures_total{instance="a",target="hook"}', values: 0+1x60}
+      - {series: 'cairn_events_failures_total{instance="a",target="brief"}', values: 0+1x10 10x50}
+    alert_rule_test:
+      - {alertname: CairnEventsFailing, eval_time: 25m}
+      - alertname: CairnEventsFailing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, target: hook}
+            exp_annotations: {summary: "Events for hook have been failing for 30 minutes."}
