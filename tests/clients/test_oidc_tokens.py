@@ -221,3 +221,6 @@ def test_a_trust_policy_sees_the_groups(store, token, issuer):
 def test_a_group_whose_name_no_policy_can_have_selects_the_escaped_name(store, token):
     store.iam.create_policy(PolicyName="=2FB=C3=BCro+Nord", PolicyDocument=document("Allow", "s3:GetObject"))
     assert reader(store, token(policy=["/Büro Nord"]))("open") == b"x"
+    store.iam.create_policy(PolicyName="Sales,+EMEA", PolicyDocument=document("Deny", "s3:GetObject"))
+    with error("AccessDenied", 403):
+        reader(store, token(policy=["readwrite", "Sales, EMEA"]))("open")

@@ -224,7 +224,8 @@ def test_a_secret_in_the_place_of_a_name_reaches_no_log(account):
     generated, chosen, key = keys.secret_key, "a chosen/secret!", account.key(name).access_key
     commands = [["key", verb, secret] for verb in ["disable", "info", "list"] for secret in [generated, chosen]]
     commands += [["key", "remove", chosen, "--yes"], ["user", "disable", chosen], ["policy", "info", generated]]
-    commands += [["group", "attach", "staff", generated], ["revoke", generated, "s3://bucket-one/k"]]
+    commands += [["group", "attach", "staff", secret] for secret in [generated, chosen, "my-chosen_secret"]]
+    commands += [["revoke", generated, "s3://bucket-one/k"]]
     commands += [["explain", "access", generated, "s3:GetObject", "bucket-one/k"]]
     with trace(account.url, account.root, "--json") as viewer:
         for command in commands:

@@ -3,7 +3,7 @@
 use axum::extract::FromRequestParts;
 use cairn_gateway_core::gate::{Pass, is_key, is_key_of_trust};
 use cairn_gateway_core::gateway::Gateway;
-pub(crate) use cairn_gateway_core::identity::names::{checked, checked_path, checked_policy_name};
+pub(crate) use cairn_gateway_core::identity::names::{checked, checked_path, validate_policy_name};
 use cairn_gateway_policy::{Kind, Policy, builtin};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected, unexpected_rejection};
 use cairn_storage_api::meta::command::Holder;

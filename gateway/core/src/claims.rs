@@ -40,7 +40,7 @@ impl ClaimProblem {
         }
         let is_text = match claims.get(name)? {
             Value::Null | Value::String(_) => true,
-            Value::Array(values) => values.iter().all(Value::is_string),
+            Value::Array(values) => values.iter().all(|value| value.is_string() || value.is_null()),
             Value::Bool(_) | Value::Number(_) | Value::Object(_) => false,
         };
         (!is_text).then_some(Self::NotText)
@@ -113,7 +113,7 @@ fn a_claim_is_known_if_it_is_absent_or_all_text() {
     for (claims, expected) in [
         ("{}", None),
         (r#"{"groups": null, "hasgroups": false, "_claim_names": {"address": "src1"}}"#, None),
-        (r#"{"groups": ["a"], "hasgroups": true}"#, None),
+        (r#"{"groups": ["a", null], "hasgroups": true}"#, None),
         (r#"{"hasgroups": true}"#, Some(Withheld)),
         (r#"{"hasgroups": "true"}"#, Some(Withheld)),
         (r#"{"groups": [], "_claim_names": {"groups": "src1"}}"#, Some(Withheld)),

@@ -85,6 +85,9 @@ mod tests {
             ("Deny", r#""Resource": "arn:aws:s3:::b/${jwt:groups}""#.to_owned(), true),
             ("Allow", format!(r#""Resource": "*", {not_in_group}"#), false),
             ("Allow", r#""NotResource": "arn:aws:s3:::b/${jwt:groups}""#.to_owned(), false),
+            ("Deny", r#""NotResource": "arn:aws:s3:::b/${jwt:groups}""#.to_owned(), true),
+            ("Allow", r#""Resource": "arn:aws:s3:::b/${jwt:groups}""#.to_owned(), false),
+            ("Allow", r#""Resource": ["arn:aws:s3:::b/*", "arn:aws:s3:::c/${jwt:groups}"]"#.to_owned(), true),
         ] {
             let statement = format!(r#"{{"Effect": "{effect}", "Action": "*", {elements}}}"#);
             let policy = policy(&format!(r#"{{"Version": "2012-10-17", "Statement": {statement}}}"#), Kind::Identity);

@@ -61,13 +61,14 @@ impl Statement {
         let may_be = self.effect == Effect::Allow;
         let resources = &self.resources;
         let matches = |pattern: &ArnPattern| match asked.resource.strip_prefix(kms::RESOURCE) {
+            // A pattern with an unknown variable adds nothing to an Allow, and exempts nothing from a Deny.
+            _ if asked.is_unknown(pattern.keys()) => may_be == resources.not,
             Some(name) => pattern.matches_kms_key(name, asked),
             None => pattern.matches(asked.resource, asked),
         };
         let variables = || resources.any_of.iter().flat_map(ArnPattern::keys);
         // A variable that resolves to several tags satisfies no Allow, and does not avoid a Deny.
         let about = match () {
-            () if asked.is_unknown(variables()) => !may_be,
             () if asked.is_open(variables()) => may_be,
             () if asked.is_ambiguous(variables()) => !may_be,
             () => resources.cover(matches),

@@ -38,7 +38,7 @@ pub fn record_rejection(signer: &Signer, gateway: &Gateway, trail: &Trail) {
     } else if let Some(KeyStatus { owner, problem, .. }) = gateway.users().key_status(&signer.access_key) {
         trail.claimed(&signer.access_key);
         if let Some(problem) = problem {
-            trail.rejected(RejectedCaller::from(&*owner), format!("the access key {}", describe(problem)));
+            trail.record_rejection(RejectedCaller::from(&*owner), format!("the access key {}", describe(problem)));
         }
     }
 }
@@ -65,7 +65,7 @@ fn record_session(session: &Session, gateway: &Gateway, trail: &Trail) {
         SessionIdentity::Role { name, id, session } => caller.arn = role_session(name, *id, session).0,
         SessionIdentity::Subject { name, .. } | SessionIdentity::Federated { name } => caller.arn = subject(name).0,
     }
-    trail.rejected(caller, cause);
+    trail.record_rejection(caller, cause);
 }
 
 fn describe(problem: KeyProblem) -> &'static str {

@@ -141,7 +141,9 @@ async fn policies(
     if let Some(problem) = ClaimProblem::find(claims, claim) {
         return Err(problem.refusal(claim));
     }
-    let named = texts(claims, claim).flat_map(|names| names.split(',')).map(str::trim).filter(|name| !name.is_empty());
+    // A value is a list of names, or the name of a group that contains a comma.
+    let named = texts(claims, claim).flat_map(|value| value.split(',').chain([value]));
+    let named = named.map(str::trim).filter(|name| !name.is_empty());
     // The token's length limits the number of names. Names that match no policy are ignored, because the claim may be a
     // list of groups.
     let mut named: Vec<String> = named.map(policy_name_of_group).collect();

@@ -60,6 +60,13 @@ impl RecordedNames<'_> {
                 // A secret with a slash matches no route.
                 suspects.extend(user_path);
             }
+            // The member is not looked up if the group is missing, or if a slash in it matches no route.
+            if [Code::NoSuchUser, Code::NoSuchEntity, Code::MethodNotAllowed]
+                .iter()
+                .any(|code| code.as_str() == self.error)
+            {
+                suspects.extend(group_member_in_path(path));
+            }
             let in_path = user_path.or_else(|| name_after(&OTHER_IDENTITY_ROUTES, path));
             let in_path = in_path.into_iter().flat_map(|names| names.split('/').chain([names]));
             let identities = [Subject::User, Subject::Group, Subject::Role, Subject::Policy];
@@ -78,6 +85,10 @@ impl RecordedNames<'_> {
 /// Returns the text in the place of the access key, if `path`, which is below `/_cairn/`, is a route that takes one.
 pub fn access_key_in_path(path: &str) -> Option<&str> {
     name_after(&KEY_ROUTES, path)
+}
+
+fn group_member_in_path(path: &str) -> Option<&str> {
+    Some(path.strip_prefix("admin/v1/groups/")?.split_once("/members/")?.1)
 }
 
 /// Returns all that follows one of `routes`, up to a final verb. A secret may contain slashes.
@@ -124,6 +135,8 @@ mod tests {
             ("users/chosen-secret/keys", "NoSuchUser", "users/*/keys"),
             (&format!("users/{GENERATED}/disable"), "AccessDenied", "users/*/disable"),
             (&format!("groups/staff/members/{GENERATED}"), "NoSuchEntity", "groups/staff/members/*"),
+            ("groups/staff/members/chosen/phrase", "MethodNotAllowed", "groups/staff/members/*"),
+            ("groups/none/members/chosen-secret", "NoSuchEntity", "groups/none/members/*"),
         ] {
             assert_eq!(logged("_cairn", &format!("admin/v1/{path}"), error), format!("_cairn/admin/v1/{expected}"));
         }

@@ -238,7 +238,7 @@ impl Trail {
     }
 
     /// Records the owner of credentials that no longer work, and the cause. The signature has not been verified.
-    pub fn rejected(&self, caller: RejectedCaller, cause: String) {
+    pub fn record_rejection(&self, caller: RejectedCaller, cause: String) {
         if let Some(notes) = &self.1 {
             notes.lock().rejected_arn = Some(caller.arn.clone());
         }
@@ -248,7 +248,7 @@ impl Trail {
         });
     }
 
-    /// Returns the cause that [`Self::rejected`] recorded.
+    /// Returns the cause that [`Self::record_rejection`] recorded.
     pub fn rejection_cause(&self) -> Option<String> {
         let entry = &self.0.as_ref()?.lock().entry;
         entry.is_rejected.then(|| entry.because.clone())

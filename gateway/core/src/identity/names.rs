@@ -33,7 +33,7 @@ pub fn policy_name_of_group(group: &str) -> String {
 }
 
 /// Validates the name of a new policy. If it could be the name of a group, the error names that group's policy.
-pub fn checked_policy_name(name: &str) -> Result<String, S3Error> {
+pub fn validate_policy_name(name: &str) -> Result<String, S3Error> {
     checked(name).map_err(|error| match checked(&policy_name_of_group(name)) {
         Ok(escaped) => {
             let hint = format!("For an LDAP or OpenID Connect group of this name, name the policy {escaped}.");

@@ -8,10 +8,10 @@ use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::command::Holder;
 
 use super::editor::Editor;
-use crate::identities::{built_in, checked, checked_policy_name, validate_policy};
+use crate::identities::{built_in, checked, validate_policy, validate_policy_name};
 
 pub(super) async fn put(Path([name]): Path<1>, mut editor: Editor) -> Reply {
-    let name = checked_policy_name(&name)?;
+    let name = validate_policy_name(&name)?;
     if is_built_in(&editor, &name).await? {
         let problem = "A policy with this name is built in; choose another name.";
         return Err(S3Error::with(Code::EntityAlreadyExists, problem));

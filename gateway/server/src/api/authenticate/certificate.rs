@@ -63,7 +63,10 @@ pub(in crate::api) async fn user(
         found => found,
     };
     if let Some((caller, true)) = &found {
-        trail.rejected(RejectedCaller::from(&**caller), "the client certificate belongs to a disabled user".to_owned());
+        trail.record_rejection(
+            RejectedCaller::from(&**caller),
+            "the client certificate belongs to a disabled user".to_owned(),
+        );
     }
     // Reject root: policies do not restrict root, so the CA's operator would gain control of the cluster.
     let (caller, _) = found.filter(|(caller, is_disabled)| !is_disabled && !caller.is_root()).ok_or_else(nobody)?;
