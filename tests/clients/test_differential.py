@@ -60,7 +60,8 @@ ADDED_TEXT = {
 # The paths whose end this release masks in the audit log, by error, and the phrase of the changelog about that.
 KEY_PATH = r"admin/v1/(?:keys|site/keys|site/secrets)/"
 USER_PATH = r"admin/v1/(?:users|user-quota|site/users)/"
-MASKED_PATHS = {"AccessDenied": KEY_PATH, "MethodNotAllowed": f"{KEY_PATH}|{USER_PATH}"}
+MEMBER_PATH = r"admin/v1/groups/[^/]*/members/"
+MASKED_PATHS = {"AccessDenied": KEY_PATH, "MethodNotAllowed": f"{KEY_PATH}|{USER_PATH}|{MEMBER_PATH}"}
 MASKING_CHANGE = "audit log masks"
 
 
@@ -68,7 +69,7 @@ def with_masked_path(line):
     """An audit line of the previous release, as this one must write it."""
     route = MASKED_PATHS.get(line.get("error"))
     found = route and re.fullmatch(f"({route})(.*?)(/(?:enable|keys|secret|verify))?", line.get("key", ""))
-    return line | {"key": f"{found[1]}*{found[3] or ''}"} if found and len(found[2].encode()) >= 8 else line
+    return line | {"key": line["key"].replace(found[2], "*")} if found and len(found[2].encode()) >= 8 else line
 
 
 def is_expected(request, old, new):
