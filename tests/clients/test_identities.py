@@ -164,6 +164,7 @@ def test_a_narrowed_key_of_root_is_no_administrator(cluster, cairn, service, fil
     cairn("key", "remove", made["access_key"])
 
 
+@pytest.mark.full
 def test_a_key_ends_by_itself(cairn, service, someone):
     name, _ = someone
 
