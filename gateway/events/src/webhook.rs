@@ -18,7 +18,7 @@ const MAX_UNCHECKED_REFUSALS: u32 = 16;
 pub(crate) struct Webhook {
     service: HttpService,
     headers: HeaderMap,
-    /// What remains of [`MAX_UNCHECKED_REFUSALS`]. Zero at first, and after any failure that is not a refusal.
+    /// The unused part of [`MAX_UNCHECKED_REFUSALS`]. Zero at first, and after any failure that is not a refusal.
     unchecked_refusals_left: AtomicU32,
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use http::{HeaderMap, StatusCode, header};
 use tokio_rustls::rustls;
 
-/// What a failure says about repeating the request. Only `Refused` allows the caller to give up on its content.
+/// Whether and when to repeat a failed request. Only `Refused` allows the caller to give up on its content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
     /// The service is down, slow or unreachable. The request may have taken effect, and may succeed in a moment.
