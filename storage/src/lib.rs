@@ -1,7 +1,7 @@
-//! A storage node, and the facade of Cairn's storage layer. It knows nothing of S3 requests.
+//! The facade of Cairn's storage layer, which knows nothing of S3 requests.
 //!
-//! [`node`] wires the `cairn-storage-*` crates into a running node. Every other module only re-exports items of those
-//! crates, under the paths that earlier releases published.
+//! Every module only re-exports items of the `cairn-storage-*` crates, under the paths that earlier releases published.
+//! [`node`] is the place to start.
 
 pub mod chunk;
 pub mod client;

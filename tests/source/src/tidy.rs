@@ -94,7 +94,7 @@ const OTHER_READERS: &[(&str, &str)] = &[
     ("storage/chunk", "segments and their format marker"),
     ("storage/raft", "binary state and snapshots"),
     ("storage/meta", "binary state"),
-    ("storage/src/node", "binary state"),
+    ("storage/node/src", "binary state"),
     ("storage/net/src/cluster/peers.rs", "binary state"),
     ("storage/net/src/cluster/recovery.rs", "binary state"),
     ("storage/repair/src/scrub.rs", "progress that only Cairn writes"),

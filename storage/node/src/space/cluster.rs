@@ -7,7 +7,7 @@ use cairn_storage_api::cluster::space::{DiskSpace, Spaces};
 use cairn_storage_api::status::Overview;
 use tokio::time::Instant;
 
-use crate::node::inner::Inner;
+use crate::inner::Inner;
 
 /// How long fetched figures are used, for each started [`NODES_PER_LIFETIME`] nodes.
 const LIFETIME: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use cairn_storage_base::descriptors;
 use cairn_storage_net::cluster::identity::{self, Found};
 
 use super::LocalDisk;
-use crate::node::metadata_dir::{MetadataVolume, database_failure, failure_of};
+use crate::metadata_dir::{MetadataVolume, database_failure, failure_of};
 
 impl LocalDisk {
     /// Checks that the disk is present and working. Blocks on the file system.

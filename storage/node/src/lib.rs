@@ -67,9 +67,6 @@ pub use restoring::RESTORING_FILE;
 pub use stage::{StageObserver, StartStage};
 pub use status::{DiskStatus, NodeStatus};
 
-#[deprecated(note = "renamed to `SoleVoter`")]
-pub type Alone = SoleVoter;
-
 /// How long a new cluster's first start waits for its Raft groups to form.
 const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long shutdown waits for requests from other processes.
