@@ -197,7 +197,7 @@ STRAY = {"bom": f"{BOM}{SECRET}\n", "comment": f"# names of the backup\r\n{SECRE
 
 
 def old_name(file_text, name):
-    """The stored form of a name as release 0.1.0 derived it, which src/client/src/names.rs describes."""
+    """The stored form of a name as release 0.1.0 derived it, which src/cli/client/src/names.rs describes."""
     key = hmac.digest(file_text.strip().encode(), b"cairn names v1", "sha256")
     padded = [segment.encode().ljust(-(-len(segment) // 16) * 16, b"/") for segment in name.split("/")]
     sealed = [AESGCMSIV(key).encrypt(bytes(12), segment, None) for segment in padded]

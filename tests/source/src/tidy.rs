@@ -101,13 +101,13 @@ const OTHER_READERS: &[(&str, &str)] = &[
     ("storage/base/src/direct.rs", "object data"),
     ("storage/base/src/durable.rs", "opens directories to sync them"),
     ("gateway/core/src/audit", "seeks in its own log"),
-    ("src/tools/src/bench/cost.rs", "/proc"),
-    ("src/backup/src/repository/lock.rs", "/proc"),
-    ("src/backup/src/repository/medium/directory.rs", "the encrypted files of a backup"),
-    ("src/restore/src/cluster/directories.rs", "opens a directory to lock it"),
-    ("src/client/src/alias.rs", "opens a directory to lock it"),
-    ("src/client/src/local.rs", "object data"),
-    ("src/client/src/upload.rs", "its own locked note of an upload"),
+    ("src/cli/tools/src/bench/cost.rs", "/proc"),
+    ("src/cli/backup/src/repository/lock.rs", "/proc"),
+    ("src/cli/backup/src/repository/medium/directory.rs", "the encrypted files of a backup"),
+    ("src/cli/restore/src/cluster/directories.rs", "opens a directory to lock it"),
+    ("src/cli/client/src/alias.rs", "opens a directory to lock it"),
+    ("src/cli/client/src/local.rs", "object data"),
+    ("src/cli/client/src/upload.rs", "its own locked note of an upload"),
 ];
 
 #[test]
