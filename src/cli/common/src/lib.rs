@@ -17,5 +17,6 @@ pub mod place;
 pub mod scope;
 pub mod secret_file;
 pub mod shutdown;
+pub mod store;
 pub mod terminal;
 mod variables;

@@ -3,4 +3,3 @@
 
 pub mod bench;
 pub mod import;
-pub mod store;

@@ -15,6 +15,7 @@ use bytesize::ByteSize;
 use cairn_cli_common::endpoint::Endpoint;
 use cairn_cli_common::errln;
 use cairn_cli_common::place::bucket_name;
+use cairn_cli_common::store::{S3Request, Store};
 use clap::Args;
 use futures::future::BoxFuture;
 use http::Method;
@@ -25,7 +26,6 @@ use tokio::task::JoinSet;
 use self::cost::Cost;
 use self::report::{Case, Run, Tally};
 use self::workload::{Objects, Workload};
-use crate::store::{S3Request, Store};
 
 #[derive(Debug, Args)]
 pub struct Bench {

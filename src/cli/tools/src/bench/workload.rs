@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use cairn_cli_common::store::{S3Request, Store, code_of, elements, with_md5};
 use cairn_gateway_protocol::xml::Document;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, Method, header};
@@ -16,8 +17,6 @@ use parking_lot::Mutex;
 use rand::{RngCore, random_range};
 use reqwest::{Body, Response};
 use serde::{Deserialize, Serialize};
-
-use crate::store::{S3Request, Store, code_of, elements, with_md5};
 
 /// Size of the random buffer. Bodies are assembled from random slices of it, so they do not compress, and share no
 /// chunks unless a storage rule splits them by content.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
+use cairn_cli_common::store::{S3Request, Store, code_of, elements, with_md5};
 use cairn_gateway_protocol::attributes::{from_headers, to_headers};
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::xml::Document;
@@ -11,7 +12,6 @@ use time::format_description::well_known::Rfc3339;
 
 use super::extras::{Extras, checksum_mode};
 use super::locks::{self, LEGAL_HOLD, MODE, Retention, UNTIL};
-use crate::store::{S3Request, Store, code_of, elements, with_md5};
 
 /// Metadata headers that are copied in addition to `x-amz-meta-*`.
 const COPIED_HEADERS: &[&str] = &[

@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 
 use anyhow::{Result, bail};
+use cairn_cli_common::store::{Store, code_of};
 
 use super::arguments::Options;
 use super::counts::Counts;
 use super::settings;
 use super::treatment::Setting;
-use crate::store::{Store, code_of};
 
 /// The settings through which a bucket can grant access to anyone. An ACL's first grant is the owner's own.
 const GRANTING: [(Setting, &str); 2] = [(("policy", "\"Allow\""), "policy"), (("acl", "</Grant><Grant>"), "ACL")];

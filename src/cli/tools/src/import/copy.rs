@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use cairn_cli_common::store::{Backoff, S3Request, Store, code_of, elements};
 use cairn_gateway_remote::is_transport_error;
 use futures::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
@@ -19,7 +20,6 @@ use super::list::Version;
 use super::locks::Retention;
 use super::omissions::Omissions;
 use super::preserve::Preservation;
-use crate::store::{Backoff, S3Request, Store, code_of, elements};
 
 /// Number of parts of one object that are copied concurrently.
 const CONCURRENT_PARTS: usize = 4;

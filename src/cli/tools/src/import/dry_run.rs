@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use cairn_cli_common::store::{S3Request, Store};
 use http::Method;
 use parking_lot::Mutex;
-
-use crate::store::{S3Request, Store};
 
 /// Maximum number of changes of each kind that are listed individually.
 const MAX_LISTED: usize = 100;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, ensure};
+use cairn_cli_common::store::{S3Request, Store, code_of};
 
 use cairn_gateway_policy::{Kind, builtin};
 use cairn_gateway_protocol::sealed;
@@ -20,7 +21,6 @@ use super::arguments::Options;
 use super::dry_run::Action;
 use super::export::{Export, Group, Mapping, ServiceAccount, User, normalize_policy};
 use super::policy::{lost_rights, translate, with_buckets};
-use crate::store::{S3Request, Store, code_of};
 
 /// Client for a store's MinIO admin API.
 struct Admin {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use cairn_cli_common::store::Store;
 use cairn_gateway_remote::list::take_lowest;
 pub use cairn_gateway_remote::list::{Listed, Lister, Version};
 use futures::Stream;
@@ -12,7 +13,6 @@ use tokio::task::JoinSet;
 
 use super::copy::BucketPair;
 use super::seaweedfs;
-use crate::store::Store;
 
 /// A listing hands over its keys in batches of about this many versions.
 const BATCH_VERSIONS: usize = 250;

@@ -4,12 +4,12 @@
 //! `s3:GetObjectLegalHold`. A missing header therefore proves nothing, and the subresource is requested instead.
 
 use anyhow::{Context, Result, bail};
+use cairn_cli_common::store::{ErrorResponse, elements};
 use http::{HeaderMap, Method};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::attributes::VersionRef;
-use crate::store::{ErrorResponse, elements};
 
 pub const MODE: &str = "x-amz-object-lock-mode";
 pub const UNTIL: &str = "x-amz-object-lock-retain-until-date";

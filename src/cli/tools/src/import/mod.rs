@@ -39,6 +39,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use cairn_cli_common::confirm::must_ask;
 use cairn_cli_common::json::show;
+use cairn_cli_common::store::{Product, S3Request, Store, code_of, is_throttled, status_of};
 use cairn_gateway_protocol::lineage::LINEAGE;
 use cairn_gateway_remote::plan::{Plan, copies, is_same, plan};
 use futures::TryStreamExt;
@@ -59,7 +60,6 @@ use self::preserve::{Preservation, on_top};
 use self::repair::Damage;
 use self::report::Report;
 use self::settings::Settings;
-use crate::store::{Product, S3Request, Store, code_of, is_throttled, status_of};
 
 /// Maximum attempts to copy a version that fails, or is replaced while it is read.
 const ATTEMPTS: u32 = 4;

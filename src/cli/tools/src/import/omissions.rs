@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use cairn_cli_common::store::{Product, S3Request, Store, code_of};
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::settings;
 use super::treatment::{self, Extension};
-use crate::store::{Product, S3Request, Store, code_of};
 
 /// Maximum number of (bucket, attribute) pairs that are counted separately. The rest count as "further attributes".
 const MAX_ATTRIBUTES: usize = 10_000;

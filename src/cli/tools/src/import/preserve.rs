@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
+use cairn_cli_common::store::{S3Request, Store, status_of};
 use cairn_gateway_protocol::lineage::{
     self, IMPORT_ACTION, IMPORT_ALLOWED, IMPORT_ETAG, IMPORT_MODIFIED, LINEAGE, READ_LINEAGE,
 };
@@ -22,7 +23,6 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;
 
 use super::list::Version;
-use crate::store::{S3Request, Store, status_of};
 
 const TIME: &str = "the modification time";
 const ETAG: &str = "the ETag";

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use anyhow::{Context, Result, bail, ensure};
+use cairn_cli_common::store::{Backoff, status_of};
 use cairn_gateway_remote::plan::{copies, is_same};
 use http::Method;
 
 use super::Run;
 use super::attributes::VersionRef;
 use super::list::{Lister, Version};
-use crate::store::{Backoff, status_of};
 
 /// A version is damaged if this many reads fail. One failure may be a dropped connection.
 const READ_ATTEMPTS: u32 = 2;
@@ -100,7 +100,9 @@ async fn read_failure(place: VersionRef<'_>, size: u64) -> Result<Option<anyhow:
         if backoff.wait_if_throttled(&error).await {
             continue;
         }
-        if status_of(&error).is_some_and(|status| !status.is_server_error()) || crate::store::is_throttled(&error) {
+        if status_of(&error).is_some_and(|status| !status.is_server_error())
+            || cairn_cli_common::store::is_throttled(&error)
+        {
             return Err(error);
         }
         failures += 1;

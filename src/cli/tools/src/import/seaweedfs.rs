@@ -11,13 +11,13 @@
 use std::collections::HashSet;
 
 use anyhow::{Result, ensure};
+use cairn_cli_common::store::Store;
 use serde::{Deserialize, Serialize};
 
 use super::copy::BucketPair;
 use super::list::{Listed, Lister, Version};
 use super::settings::has_versions;
 use super::sort::{Sorted, Sorter};
-use crate::store::Store;
 
 /// How many entries are sorted in memory: about 70 MB with keys of 100 bytes.
 const RUN_LEN: usize = 250_000;

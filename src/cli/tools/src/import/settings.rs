@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use cairn_cli_common::store::{S3Request, Store, code_of, with_md5};
 use cairn_gateway_policy::Kind;
 use cairn_gateway_protocol::acl::EXACT_OWNER;
 use cairn_gateway_protocol::xml::{Element, event_name};
@@ -13,7 +14,6 @@ use super::dry_run::{self, Action, Planned};
 use super::export::normalize_policy;
 use super::policy::translate;
 use super::treatment::{self, Setting, Stage};
-use crate::store::{S3Request, Store, code_of, with_md5};
 
 const VERSIONING: Setting = ("versioning", "<Status>");
 const DEFAULT_RETENTION: Setting = ("object-lock", "<Rule>");

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use cairn_cli_common::place::looks_remote;
+use cairn_cli_common::store::Store;
 
 use super::arguments::Options;
-use crate::store::Store;
 
 /// Creates the clients of the source and the target. Sends no request.
 pub(super) fn connect(options: &Options) -> Result<(Arc<Store>, Arc<Store>)> {
@@ -23,6 +23,6 @@ fn source(Options { url, source_region, endpoint, .. }: &Options) -> Result<Stor
     }
     let variable = |name: &str| std::env::var(name).with_context(|| format!("{name} is not set"));
     let keys = (variable("CAIRN_SOURCE_ACCESS_KEY")?, variable("CAIRN_SOURCE_SECRET_KEY")?);
-    let source = crate::store::connect(url, endpoint.given_options(), keys, source_region.clone())?;
+    let source = cairn_cli_common::store::connect(url, endpoint.given_options(), keys, source_region.clone())?;
     Ok(source.with_session_token(std::env::var("CAIRN_SOURCE_SESSION_TOKEN").ok()))
 }

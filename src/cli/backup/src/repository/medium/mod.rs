@@ -8,7 +8,7 @@ use std::{fmt, io};
 
 use anyhow::{Context, Error, Result};
 use bytes::Bytes;
-use cairn_cli_tools::store::status_of;
+use cairn_cli_common::store::status_of;
 use cairn_storage_base::types::UnixMillis;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};

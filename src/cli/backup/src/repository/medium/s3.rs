@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use cairn_cli_common::alias;
 use cairn_cli_common::endpoint::{ConnectOptions, parse};
-use cairn_cli_tools::store::{S3Request, Store, code_of, elements, is_transient, status_of, with_md5};
+use cairn_cli_common::store::{S3Request, Store, code_of, elements, is_transient, status_of, with_md5};
 use cairn_gateway_protocol::lineage::CLUSTER;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -50,7 +50,7 @@ impl Bucket {
             bail!("set CAIRN_BACKUP_ACCESS_KEY and CAIRN_BACKUP_SECRET_KEY to the keys of the store at {url}");
         };
         let connection = ConnectOptions { ca: options.s3_ca.clone(), timeout: None };
-        let store = cairn_cli_tools::store::connect(url, &connection, credentials, options.s3_region.clone())?;
+        let store = cairn_cli_common::store::connect(url, &connection, credentials, options.s3_region.clone())?;
         Ok(Self {
             store: store.with_session_token(variable("CAIRN_BACKUP_SESSION_TOKEN")),
             url: parsed,
@@ -69,7 +69,7 @@ impl Bucket {
         );
         let connection = ConnectOptions { ca: options.s3_ca.clone().or(alias.ca), timeout: None };
         let region = alias.region.unwrap_or_else(|| options.s3_region.clone());
-        let store = cairn_cli_tools::store::connect(&alias.url, &connection, keys.pair, region)?;
+        let store = cairn_cli_common::store::connect(&alias.url, &connection, keys.pair, region)?;
         Ok(Self { store: store.with_session_token(keys.session_token), url, bucket, prefix })
     }
 
