@@ -1,4 +1,4 @@
-//! The fuzz targets of all gateway crates, for cargo-fuzz; see `fuzz/`.
+//! The fuzz targets of all gateway crates, for cargo-fuzz; see `tests/fuzz/`.
 
 pub use cairn_gateway_ops::fuzz::xml_settings;
 pub use cairn_gateway_policy::fuzz::policy;

@@ -1,5 +1,5 @@
 //! Fuzz targets for every format read from a disk or another node. Each takes arbitrary bytes and panics if a property
-//! of the format is violated. They run as tests in their own crates, and under cargo-fuzz; see `fuzz/`.
+//! of the format is violated. They run as tests in their own crates, and under cargo-fuzz; see `tests/fuzz/`.
 
 pub use cairn_storage_testing::inputs;
 

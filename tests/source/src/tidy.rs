@@ -25,7 +25,9 @@ fn sources() -> Vec<Source> {
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let mut found = Vec::new();
     for module in ["src", "gateway", "storage", "tests"] {
-        for entry in walkdir::WalkDir::new(root.join(module)) {
+        // cargo-fuzz builds inside the tree.
+        let is_source = |entry: &walkdir::DirEntry| !entry.path().ends_with("tests/fuzz/target");
+        for entry in walkdir::WalkDir::new(root.join(module)).into_iter().filter_entry(is_source) {
             let path = entry.expect("the tree can be read").into_path();
             if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = fs::read_to_string(&path).expect("a source file can be read");

@@ -1,5 +1,5 @@
 //! Fuzz targets for the parsers of client input. Each takes arbitrary bytes and panics if one of its parser's
-//! properties is violated. They run as tests, on generated inputs, and under cargo-fuzz; see `fuzz/`.
+//! properties is violated. They run as tests, on generated inputs, and under cargo-fuzz; see `tests/fuzz/`.
 
 mod target;
 

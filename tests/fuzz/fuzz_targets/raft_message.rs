@@ -1,3 +1,4 @@
+//! Runs the fuzz target `raft_message` under libFuzzer.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

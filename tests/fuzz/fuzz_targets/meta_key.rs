@@ -1,3 +1,4 @@
+//! Runs the fuzz target `meta_key` under libFuzzer.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

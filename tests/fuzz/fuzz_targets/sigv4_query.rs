@@ -1,3 +1,4 @@
+//! Runs the fuzz target `sigv4_query` under libFuzzer.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

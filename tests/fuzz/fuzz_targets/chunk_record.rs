@@ -1,3 +1,4 @@
+//! Runs the fuzz target `chunk_record` under libFuzzer.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {

@@ -1,3 +1,4 @@
+//! Runs the fuzz target `wire_proof` under libFuzzer.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| {
