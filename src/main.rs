@@ -3,36 +3,18 @@
 #![deny(clippy::print_stdout, clippy::print_stderr, reason = "they panic on a closed pipe; use `outln!` and `errln!`")]
 
 mod arguments;
-mod backup_command;
-mod banner;
-mod config;
-mod credentials;
-mod descriptors;
+mod commands;
 mod directories;
-mod disks;
-mod events;
-mod first_start;
 mod help;
 mod image;
 mod invocation;
-mod kms;
-mod listeners;
 mod logging;
-mod manual;
-mod master_key;
 mod memory;
-mod metrics;
 #[cfg(target_env = "gnu")]
 mod older_glibc;
 mod options;
-mod process;
-mod provision;
-mod readiness;
-mod ready_file;
-mod rejoin;
-mod self_signed;
-mod serve;
-mod survey;
+mod secrets;
+mod startup;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -52,7 +34,10 @@ use rustix::fs::Mode;
 use tokio::runtime::Runtime;
 
 use crate::arguments::{Arguments, Command, Server};
+use crate::commands::{backup_command, config, disks, manual};
 use crate::options::{LogFormat, Role, SettingArgs, Settings, fallback};
+use crate::secrets::credentials;
+use crate::startup::{descriptors, serve};
 
 /// How long to wait at exit for blocked runtime threads.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,7 +16,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use crate::survey;
+use crate::directories::survey;
 
 /// Locations of the record, in order of preference. The second is writable under a read-only root file system.
 const DIRECTORIES: [&str; 2] = ["/tmp", "/dev/shm"];

@@ -17,8 +17,8 @@ use rustix::fs::{Access, FileType};
 use rustix::process::{getegid, geteuid};
 
 use crate::arguments::Command;
+use crate::directories::survey::{self, Contents};
 use crate::options::SettingArgs;
-use crate::survey::{self, Contents};
 
 /// The user id and group id of the image's unprivileged user.
 const IMAGE_ID: u32 = 10_001;

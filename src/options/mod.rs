@@ -8,6 +8,7 @@
 mod address;
 mod compatibility;
 mod console;
+mod events;
 pub mod fallback;
 mod https;
 mod leases;

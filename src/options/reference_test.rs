@@ -8,7 +8,7 @@ use clap::{Arg, Args, Command, FromArgMatches};
 
 use super::{SettingArgs, Settings, section};
 use crate::arguments::Gateway;
-use crate::config::{SECRETS, documented_default};
+use crate::commands::config::{SECRETS, documented_default};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/configuration.md");
 const REGENERATE: &str = "CAIRN_WRITE_DOCS=1 make test-rust TEST=configuration_reference";

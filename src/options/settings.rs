@@ -15,10 +15,9 @@ use cairn_storage::types::Form;
 use serde::Deserialize;
 
 use super::read::{bytes, certificates, directory, domains, networks, object_ownership, oidc};
-use super::{ConsolePort, SettingArgs, fallback};
-use crate::events;
-use crate::master_key::Source;
+use super::{ConsolePort, SettingArgs, events, fallback};
 use crate::memory::MemorySettings;
+use crate::secrets::master_key::Source;
 
 /// The default port for requests between nodes.
 const INTERNAL_PORT: u16 = 9001;
@@ -127,7 +126,7 @@ pub struct Settings {
     pub gc_grace: Option<Duration>,
     pub master_keys: Source,
     /// Source of the SSE-KMS keys.
-    pub kms: crate::kms::Source,
+    pub kms: crate::secrets::kms::Source,
     pub console: ConsolePort,
     pub console_options: cairn_gateway::gateway::ConsoleOptions,
     pub encrypt: bool,
@@ -340,7 +339,7 @@ impl SettingArgs {
             lifecycle_day: self.lifecycle_day.map_or(Duration::from_secs(86_400), Into::into),
             gc_grace: self.gc_grace.map(Into::into),
             master_keys: Source { file: self.master_key_file, command: self.master_key_command },
-            kms: crate::kms::Source {
+            kms: crate::secrets::kms::Source {
                 key_file: self.kms_key_file,
                 vault_url: self.vault_url,
                 vault_token_file: self.vault_token_file,

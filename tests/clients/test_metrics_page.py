@@ -1,4 +1,4 @@
-"""src/metrics.txt describes every metric. With CAIRN_WRITE_DOCS=1, docs/reference/metrics.md is generated from it."""
+"""src/startup/metrics.txt describes every metric. With CAIRN_WRITE_DOCS=1, docs/reference/metrics.md is generated from it."""
 
 # ruff: noqa: F811
 
@@ -10,7 +10,7 @@ from conftest import free_port
 from pages import DOCS, TOP
 from test_secrets import store  # noqa: F401
 
-CATALOG = (TOP / "src/metrics.txt").read_text()
+CATALOG = (TOP / "src/startup/metrics.txt").read_text()
 # The type, name, labels and description.
 METRIC = re.compile(r"^(counter|gauge|histogram|summary) (\w+)(?:\{(.*?)\})? (.+)$", re.M)
 MARKER = "<!-- Generated"
@@ -19,7 +19,7 @@ MARKER = "<!-- Generated"
 def test_the_metrics_page_is_current():
     page = DOCS / "reference/metrics.md"
     text = page.read_text().split(MARKER)[0]
-    text += f"{MARKER} from src/metrics.txt by tests/clients/test_metrics_page.py, with CAIRN_WRITE_DOCS=1. -->\n"
+    text += f"{MARKER} from src/startup/metrics.txt by tests/clients/test_metrics_page.py, with CAIRN_WRITE_DOCS=1. -->\n"
     for section in CATALOG.split("\n## ")[1:]:
         text += f"\n## {section.splitlines()[0]}\n\n| Metric | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n"
         for kind, name, labels, description in METRIC.findall(section):

@@ -12,9 +12,10 @@ use cairn_gateway::operation::Target;
 use cairn_storage::cluster::{RootCredentials, secret};
 use cairn_storage::{durable, text_file};
 
+use crate::directories::survey::{self, Contents};
 use crate::options::Settings;
-use crate::survey::{self, Contents};
-use crate::{credentials, image, invocation};
+use crate::secrets::credentials;
+use crate::{image, invocation};
 
 const MARKER_PREFIX: &str = ".cairn-bucket-";
 

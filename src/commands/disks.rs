@@ -13,7 +13,8 @@ use cairn_storage::node::{MetadataMove, MoveKind, Plan, Recovering, Salvage, Sal
 use cairn_storage::types::{UnixMillis, now_ms};
 
 use crate::arguments::MoveMetadata;
-use crate::{credentials, directories, kms, logging, master_key};
+use crate::secrets::{credentials, kms, master_key};
+use crate::{directories, logging};
 
 /// Runs `cairn restore`. A new cluster takes its secrets from the environment, as a server does.
 ///

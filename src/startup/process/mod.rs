@@ -19,7 +19,7 @@ const PANIC_STATUS: u8 = 70;
 pub fn start() -> Result<(Shutdown, PrometheusHandle)> {
     let shutdown = Shutdown::listen()?;
     hangup::listen().context("failed to handle SIGHUP")?;
-    let recorded = crate::metrics::record()?;
+    let recorded = crate::startup::metrics::record()?;
     supervisor::start(|| shutdown::exit(PANIC_STATUS)).context("failed to start the supervisor")?;
     task_faults::start();
     if now_ms() < EARLIEST_SET_CLOCK_MS {

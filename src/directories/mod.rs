@@ -1,5 +1,7 @@
 //! Data directory arguments: expands ranges such as `data{1...4}`, and refuses URLs.
 
+pub mod survey;
+
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};

@@ -32,17 +32,18 @@ use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::banner::{Endpoints, SecretKey};
-use crate::credentials::{self, Root};
-use crate::first_start::{FirstStart, ServerUrl};
+use super::banner::{Endpoints, SecretKey};
+use super::first_start::{FirstStart, ServerUrl};
+use super::provision::Provisioning;
+use super::ready_file::ReadyFile;
+use super::rejoin::Rejoin;
+use super::self_signed::SelfSigned;
+use super::{banner, listeners, metrics, process, readiness};
 use crate::image::own_server;
+use crate::logging;
 use crate::memory::{DefaultBudget, Process};
 use crate::options::{ConsolePort, Settings, TlsCertificates};
-use crate::provision::Provisioning;
-use crate::ready_file::ReadyFile;
-use crate::rejoin::Rejoin;
-use crate::self_signed::SelfSigned;
-use crate::{banner, listeners, logging, metrics, process, readiness};
+use crate::secrets::credentials::{self, Root};
 
 /// Timeout for preparing the self-signed certificate, in case its disk hangs.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -509,7 +510,7 @@ fn install_budgets(settings: &Settings, process: Process) -> Result<()> {
     crate::memory::start(&settings.memory, process)?;
     // A default that is lowered, but still allows thousands of connections, needs no warning.
     let enough = crate::memory::max_connections(&settings.memory).min(Limits::default().connections);
-    crate::descriptors::install(process, settings.memory.connections.unwrap_or(enough))
+    crate::startup::descriptors::install(process, settings.memory.connections.unwrap_or(enough))
 }
 
 fn limits(settings: &Settings) -> Limits {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use cairn_cli_backup::Backup;
 
-use crate::master_key::Source;
+use crate::secrets::master_key::Source;
 
 /// # Errors
 /// The master keys cannot be loaded, or see [`cairn_cli_backup::run`].

@@ -7,7 +7,7 @@ use cairn_storage::cluster::RootCredentials;
 use cairn_storage::durable;
 use serde_json::json;
 
-use crate::banner::Endpoints;
+use super::banner::Endpoints;
 
 /// The path of the ready file. The file exists only while the process is ready, and is removed on drop.
 pub struct ReadyFile(PathBuf);

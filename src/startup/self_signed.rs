@@ -76,7 +76,8 @@ impl SelfSigned {
 
     /// Returns the newest saved certificate, if there is one. Writes nothing. Blocks the thread.
     pub fn find_saved(directories: &[PathBuf]) -> Option<Certificate> {
-        let saved = crate::survey::each(directories, |directory| Certificate::load(&files_in(directory)).ok());
+        let saved =
+            crate::directories::survey::each(directories, |directory| Certificate::load(&files_in(directory)).ok());
         saved.into_iter().flatten().flatten().max_by_key(Certificate::begins)
     }
 

@@ -56,8 +56,8 @@ async fn check(server: &Gateway) -> Result<()> {
     let (settings, fallbacks) = resolve(server)?;
     // Start logging first, because reading the keys may log warnings.
     crate::logging::start(settings.log_format)?;
-    fallback::log(&fallbacks, crate::credentials::ignored_minio_variables(), &[]);
-    crate::serve::check(&settings).await?;
+    fallback::log(&fallbacks, crate::secrets::credentials::ignored_minio_variables(), &[]);
+    crate::startup::serve::check(&settings).await?;
     print("The settings are valid.")
 }
 

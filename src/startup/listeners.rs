@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use cairn_gateway::server::Ports;
 use tokio::net::TcpListener;
 
-use crate::banner::Endpoints;
+use super::banner::Endpoints;
 use crate::options::{ConsolePort, Settings, TlsCertificates, local_address};
 
 /// Binds the S3 port and the console's. The returned URLs have the actual ports, which differ from a configured 0.

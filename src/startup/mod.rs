@@ -1,0 +1,14 @@
+//! Starts and stops the server processes. [`serve`] runs the steps in order, and each other module is one step.
+
+mod banner;
+pub mod descriptors;
+mod first_start;
+mod listeners;
+mod metrics;
+mod process;
+mod provision;
+mod readiness;
+mod ready_file;
+mod rejoin;
+mod self_signed;
+pub mod serve;
