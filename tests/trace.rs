@@ -1,4 +1,4 @@
-//! `cairn trace` names a slow disk. `tests/clients/test_trace.py` tests the rest of the command.
+//! `cairn trace` names a slow disk. `tests/clients/migration/test_trace.py` tests the rest of the command.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -14,9 +14,9 @@ import boto3
 import botocore.config
 import pytest
 import requests
-from ports import free_port
+from harness.ports import free_port
 
-pytest_plugins = ["selection"]
+pytest_plugins = ["harness.selection"]
 
 BINARY = os.environ.get("CAIRN_BINARY", "cairn")
 REGION = "us-east-1"

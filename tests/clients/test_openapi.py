@@ -15,10 +15,11 @@ import botocore.credentials
 import jsonschema
 import pytest
 import requests
+
 from conftest import REGION, Cluster, Service
-from mock_store import running_mock
-from sites import replicate, rule, versioned_bucket
-from tools import eventually
+from harness.mock_store import running_mock
+from harness.sites import replicate, rule, versioned_bucket
+from harness.tools import eventually
 
 ROOT = pathlib.Path(__file__).parents[2]
 DOCUMENT = json.loads((ROOT / "docs/reference/openapi.json").read_text())

@@ -1,7 +1,7 @@
 //! Allocates ports for test servers without races between test processes.
 //!
 //! A process claims a block of ports by listening on the block's first port until it exits, and hands out each of the
-//! others once. `tests/clients/ports.py` follows the same protocol.
+//! others once. `tests/clients/harness/ports.py` follows the same protocol.
 
 use std::net::TcpListener;
 use std::ops::Range;

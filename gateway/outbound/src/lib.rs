@@ -1,6 +1,6 @@
 //! The rules that all calls to other services share: which certificates to trust, how long to wait, and what a failure
 //! means. Event targets, the audit webhook, key services, OpenID Connect providers, replication, ACME and the admin
-//! commands use them. `tests/clients/test_service_outages.py` runs one table of faults against these services.
+//! commands use them. `test_service_outages.py` runs one table of faults against these services.
 
 mod client;
 mod failure;

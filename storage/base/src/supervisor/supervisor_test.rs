@@ -1,4 +1,4 @@
-//! Restarts, and the detection of stuck tasks. `tests/clients/test_supervisor.py` covers the real tasks.
+//! Restarts, and the detection of stuck tasks. `tests/clients/cluster/test_supervisor.py` covers the real tasks.
 
 use std::sync::{Arc, mpsc};
 

@@ -1,0 +1,1 @@
+"""Alerts, supervised tasks, and nodes that start on a changed host or in the wrong cluster."""

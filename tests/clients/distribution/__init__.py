@@ -1,0 +1,1 @@
+"""The area `packaging`: packages, image, chart, book and scripts. A folder of that name would hide PyPI's package."""

@@ -1,0 +1,1 @@
+"""Brokers, key services, LDAP and third-party clients."""

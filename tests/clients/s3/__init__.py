@@ -1,0 +1,1 @@
+"""The tests of no other area, by subject."""

@@ -1,0 +1,1 @@
+"""Identities, policies, ACLs and temporary credentials."""

@@ -1,0 +1,1 @@
+"""Server-side encryption and the master key."""

@@ -1,0 +1,1 @@
+"""The README's examples, and S3 command-line programs."""

@@ -1,0 +1,1 @@
+"""HTTP, signatures, limits and malformed requests."""

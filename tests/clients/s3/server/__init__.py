@@ -1,0 +1,1 @@
+"""Starting, configuring and monitoring a server, and its TLS certificates."""

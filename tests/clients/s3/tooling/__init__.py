@@ -1,0 +1,1 @@
+"""The test runner, its installers, and the tests' coverage of the command line."""

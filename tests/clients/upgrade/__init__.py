@@ -1,0 +1,1 @@
+"""Data fixtures, rolling upgrades, and comparisons with the previous release."""

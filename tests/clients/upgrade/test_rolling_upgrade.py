@@ -1,0 +1,46 @@
+"""The README's clients work at every stage of a rolling upgrade from each of the last two releases."""
+
+import pytest
+
+from harness.pages import TOP
+from harness.readme_examples import CLIENTS, run_example
+from harness.server_process import servers
+from harness.tools import run
+
+PREVIOUS_RELEASE = "ca6c5ad4"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("release", ["af31652", PREVIOUS_RELEASE])
+def test_the_clients_upload_and_read_back_while_each_node_is_upgraded(tmp_path, release):
+    old = run(TOP / "scripts/build-old-release", release).stdout.strip()
+    contents = {}
+
+    def use_clients(node):
+        bucket = f"stage-{len(contents)}"
+        with open(old, "rb") as file:
+            # Long enough for a multipart upload, and different each time, so that every stage writes new chunks.
+            file.seek(len(contents) << 20)
+            contents[bucket] = file.read(12 << 20)
+        for client in CLIENTS:
+            run_example(client, node.service, bucket, contents[bucket], tmp_path)
+
+    with servers(tmp_path, 1, 1, 1) as nodes:
+        for node in nodes:
+            node.start([old])
+        for node in nodes:
+            node.wait_until_healthy()
+        use_clients(nodes[0])
+        for node, other in zip(nodes, nodes[1:] + nodes[:1], strict=True):
+            node.stop()
+            use_clients(other)
+            node.start()
+            node.wait_until_healthy()
+            use_clients(node)
+        nodes[0].command("upgrade", "finish")
+        s3 = nodes[0].service.client()
+        for bucket, content in contents.items():
+            for client in CLIENTS:
+                assert s3.get_object(Bucket=bucket, Key=f"{client}.md")["Body"].read() == content
+        nodes[0].wait_until_healthy()
+        nodes[0].command("fsck", "--verify")
