@@ -116,7 +116,7 @@ pub mod operation {
 
 /// The S3 operations.
 pub mod ops {
-    pub use cairn_gateway_admin::grants;
+    pub use cairn_gateway_iam::grants;
     pub use cairn_gateway_ops::object::annotation;
     pub use cairn_gateway_ops::write_user;
 

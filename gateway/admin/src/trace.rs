@@ -14,19 +14,18 @@ use cairn_gateway_core::identity::{Identity, Signer};
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::trace::{Endless, Filter, Subscription};
 use cairn_gateway_core::users::KnownKey;
+use cairn_gateway_iam::sts::resolve_signer;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use futures::{StreamExt, stream};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use tokio::time::{Instant, timeout_at};
-
-use crate::sts::resolve_signer;
 
 /// How often a viewer is authorized again. A stream without requests gets an empty line at the same interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What differs between the APIs that serve the trace.
 #[derive(Clone, Copy)]
-pub(crate) struct Protocol {
+pub struct Protocol {
     /// Authorizes a request by the caller's current rights.
     pub authorize: fn(&Gateway, &Request, &Identity) -> Result<Pass, S3Error>,
     /// Encodes a line, without a line break.
@@ -54,7 +53,7 @@ pub(crate) async fn stream(gateway: Gateway, pass: Pass, request: Request) -> Re
 }
 
 /// Starts the trace. It has every matching request that begins after the response's headers are sent.
-pub(crate) async fn respond(gateway: Gateway, _: Pass, request: Request, filter: Filter, protocol: Protocol) -> Reply {
+pub async fn respond(gateway: Gateway, _: Pass, request: Request, filter: Filter, protocol: Protocol) -> Reply {
     let signer = request.caller.signer().ok_or(Code::AccessDenied)?.clone();
     let key = resolve_signer(&signer, &gateway).await?;
     let subscription = gateway.tracer().subscribe(filter)?;

@@ -130,7 +130,7 @@ fn text_files_are_read_by_one_reader() {
 }
 
 /// The operation handlers, which report failures as an `S3Error`.
-const HANDLERS: &[&str] = &["gateway/ops/src", "gateway/admin/src/grants.rs"];
+const HANDLERS: &[&str] = &["gateway/ops/src", "gateway/iam/src/grants.rs"];
 
 #[test]
 fn every_path_in_a_rule_exists() {

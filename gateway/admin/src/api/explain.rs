@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_gateway_admin_types::chunks::{self, Chunk, NodeLoss, Placement};
 use cairn_gateway_data::sealed_len;
+use cairn_gateway_maintenance::copies::{self, Copies, Piece};
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
 use cairn_gateway_protocol::params::Params;
 use cairn_gateway_protocol::xml::iso_8601;
@@ -13,8 +14,6 @@ use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::{Body, ChunkSpan, Label, VersionSelector};
 use cairn_storage_api::meta::{Command, queries};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, GroupId, NodeId, ROOT_GROUP};
-
-use super::copies::{self, Copies, Piece};
 
 /// The maximum number of chunks per response. Every copy of each chunk is read.
 const CHUNKS: u32 = 32;

@@ -8,9 +8,8 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_core::routing::Routes;
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::response::{Json, JsonReply};
 use cairn_gateway_protocol::error::{Code, S3Error};
-
-use crate::response::{Json, JsonReply};
 
 pub(super) fn routes() -> Routes {
     Routes::default()

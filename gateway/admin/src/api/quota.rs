@@ -6,6 +6,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Caller;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_core::routing::extract::{Cluster, Path, Query};
+use cairn_gateway_core::routing::response::{Json, JsonReply};
 use cairn_gateway_core::shares;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
 use cairn_gateway_protocol::params::Params;
@@ -14,8 +15,6 @@ use cairn_storage_api::meta::history::Overview;
 use cairn_storage_api::meta::record::{Amount, DirectoryEntry, DirectoryState, Quota, Usage};
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{Level, ROOT_GROUP, UserId};
-
-use crate::response::{Json, JsonReply};
 
 pub(super) async fn of_bucket(Cluster(client): Cluster, Path([bucket]): Path<1>) -> JsonReply<BucketQuota> {
     bucket_report(&client, &bucket).await.map(Json)

@@ -12,6 +12,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::replication::{Mode, TargetState, Targets, approval_remedy};
 use cairn_gateway_core::request::Request;
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::response::{Json, JsonReply};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::queries;
@@ -23,7 +24,6 @@ use metrics::gauge;
 use tokio::time::timeout;
 
 use super::quota::entry;
-use crate::response::{Json, JsonReply};
 
 /// How long to wait for each Raft group to report its backlogs.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,6 +5,7 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::response::no_content;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
 use cairn_gateway_protocol::limits::check_setting;
 use cairn_storage_api::meta::record::{DirectoryEntry, Setting};
@@ -13,7 +14,6 @@ use cairn_storage_api::meta::{Command, Envelope, Rejection, queries};
 use cairn_storage_base::types::{Level, OperationId};
 
 use super::quota::entry;
-use crate::response::no_content;
 
 pub(super) async fn approve(gateway: Gateway, pass: Pass, Path([name]): Path<1>, mut request: Request) -> Reply {
     let name = name.as_str();

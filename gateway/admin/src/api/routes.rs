@@ -7,13 +7,14 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_core::routing::Routes;
 use cairn_gateway_core::routing::extract::{Cluster, Path, Query};
+use cairn_gateway_core::routing::response::{Json, JsonReply};
+use cairn_gateway_maintenance::fsck::CheckOptions;
+use cairn_gateway_maintenance::{fsck, rotate};
 
-use super::fsck::CheckOptions;
 use super::{
-    access, affected, backup, clock, cluster, config, explain, faults, fsck, gc, health, identities, quota, redundancy,
-    replication, replication_approval, restore, rotate, scrub, site, storage_rules, upgrade,
+    access, affected, backup, clock, cluster, config, explain, faults, gc, health, identities, quota, redundancy,
+    replication, replication_approval, restore, scrub, site, storage_rules, upgrade,
 };
-use crate::response::{Json, JsonReply};
 use crate::trace;
 
 pub(super) fn all() -> Routes {

@@ -6,13 +6,13 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::response::{Json, JsonReply};
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket, unexpected_rejection};
 use cairn_storage_api::meta::record::Setting;
 use cairn_storage_api::meta::{Command, Rejection, queries};
 use cairn_storage_base::types::{BucketRules, InvalidRule, Level, StorageRule};
 
 use super::quota::entry;
-use crate::response::{Json, JsonReply};
 
 /// The cluster-wide settings that make up the default rule.
 pub(super) const SETTINGS: [&str; 3] = ["dedup", "average-chunk", "compression"];

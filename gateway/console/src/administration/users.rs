@@ -99,7 +99,9 @@ pub(crate) async fn act(visit: &ConsoleRequest) -> Result<Done, S3Error> {
             return Ok(Done::Next(link("users", &[("done", "removed")])));
         }
         action @ ("disable" | "enable") => {
-            visit.api(routes::switch_user(&cairn_gateway_admin::new_user::checked_user_name(name)?, action)).await?;
+            visit
+                .api(routes::switch_user(&cairn_gateway_core::identity::new_user::checked_user_name(name)?, action))
+                .await?;
         }
         action if action.starts_with("key") => {
             if let Some(made) = keys::act(visit, vec![("UserName", name)]).await? {

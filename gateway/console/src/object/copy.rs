@@ -294,8 +294,8 @@ mod tests {
 
     use std::time::Duration;
 
-    use cairn_gateway_admin::sts::Login;
     use cairn_gateway_core::audit::Trail;
+    use cairn_gateway_iam::sts::Login;
     use cairn_gateway_protocol::operation::parse_query;
     use cairn_gateway_testing::Cluster;
 

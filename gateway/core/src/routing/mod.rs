@@ -8,6 +8,7 @@
 //!   [`extract`] fail with an [`S3Error`].
 
 pub mod extract;
+pub mod response;
 
 use std::convert::Infallible;
 use std::sync::Arc;

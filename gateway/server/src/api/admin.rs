@@ -1,13 +1,15 @@
-//! Authenticates the requests to Cairn's own APIs below `/_cairn/`, whose routers are in `cairn-gateway-admin`.
+//! Authenticates the requests to Cairn's own APIs below `/_cairn/`: the admin API, history and grants.
 
 use std::sync::LazyLock;
 
 use axum::extract::FromRequest;
 use axum::response::IntoResponse;
-use cairn_gateway_admin::{api, grants, history};
+use cairn_gateway_admin::api;
 use cairn_gateway_core::gate::{self, Pass};
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::{ANY, READ, Router, Routes};
+use cairn_gateway_history as history;
+use cairn_gateway_iam::grants;
 use cairn_gateway_protocol::auth::Place;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::{runtime, scrape};

@@ -15,12 +15,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::body::HttpBody;
-use cairn_gateway_admin::iam::{self, Api};
-use cairn_gateway_admin::sts::resolve_and_record;
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{Identity, Signer};
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_iam::iam::{self, Api};
+use cairn_gateway_iam::sts::resolve_and_record;
 use cairn_gateway_protocol::auth::{self, Parsed, Payload, Place, RequestHead, Rules, sign};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::operation::{Target, parse_query};

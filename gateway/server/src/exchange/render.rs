@@ -2,9 +2,9 @@
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_admin::iam::{self, Api};
-use cairn_gateway_admin::minio;
 use cairn_gateway_admin_types::call;
+use cairn_gateway_iam::iam::{self, Api};
+use cairn_gateway_minio as minio;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::{self, Document};
 use http::{HeaderValue, Response, StatusCode, header};

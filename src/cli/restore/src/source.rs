@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cairn_cli_backup::contents::{Group, Listing};
 use cairn_cli_backup::repository::{Index, Repository};
 use cairn_cli_common::scope::Found;
-use cairn_gateway_admin::api::restore::wire::{Data, MAX_KEYS, Owner};
+use cairn_gateway_maintenance::restore::wire::{Data, MAX_KEYS, Owner};
 use cairn_storage::types::{ROOT_GROUP, VersionId};
 use cairn_storage_api::meta::queries::{Page, PartsOfObject, Settings};
 use cairn_storage_api::meta::query::{ListFrom, ObjectAnswer, ObjectPart, VersionEntry, Wanted, WantedBytes};

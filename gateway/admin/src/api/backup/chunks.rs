@@ -4,10 +4,10 @@ use std::convert::Infallible;
 
 use axum::body::Body;
 use bytes::Bytes;
-use cairn_gateway_admin_types::chunks::PieceState;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_data::{ReadPlan, sealed_len};
+use cairn_gateway_maintenance::copies;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::record::ChunkSpan;
@@ -19,7 +19,6 @@ use futures::{StreamExt, stream};
 use http::header;
 
 use super::{binary_response, invalid};
-use crate::api::copies;
 
 /// Responds with a chunk whose manifest records the length `len`. An encrypted chunk is longer than that, and the
 /// manifest does not say whether it is one.
@@ -86,26 +85,8 @@ async fn read_degraded(gateway: &Gateway, chunk: ChunkId, len: u32) -> Option<Ve
 
 /// Returns the error for a chunk that could not be read.
 async fn diagnose(client: &Client, chunk: ChunkId) -> S3Error {
-    if copies::locate(client, &client.map(), &[chunk], true).await.iter().any(is_worth_retrying) {
+    if copies::locate(client, &client.map(), &[chunk], true).await.iter().any(copies::is_worth_retrying) {
         return S3Error::with(Code::ServiceUnavailable, format!("Chunk {chunk} cannot be read at the moment."));
     }
     S3Error::with(Code::NoSuchKey, format!("Chunk {chunk} is lost. `cairn fsck` names the objects that need it."))
-}
-
-/// A piece that still gives I/O errors after the reads so far counts as lost. Otherwise one bad sector would stop every
-/// backup. If the errors end, the next backup stores the chunk, which also completes this one.
-fn is_worth_retrying(found: &copies::Copies) -> bool {
-    found.is_recoverable() || found.has(PieceState::Unreachable)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_backup_waits_for_a_disk_that_is_down_but_not_for_a_bad_sector() {
-        for (pieces, waits) in [("copies:u", false), ("2+1:wum", false), ("copies:u?", true), ("2+1:wuw", true)] {
-            assert_eq!(is_worth_retrying(&copies::found(pieces)), waits, "{pieces}");
-        }
-    }
 }

@@ -16,6 +16,7 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::Routes;
 use cairn_gateway_core::routing::extract::{Cluster, Path, Query};
+use cairn_gateway_core::routing::response::{Json, JsonReply, no_content};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::client::Client;
@@ -24,8 +25,6 @@ use cairn_storage_api::meta::backup::MAX_BACKUP_NAME_LEN;
 use cairn_storage_api::seal::{Keyring, SealError, transport};
 use cairn_storage_base::types::{ChunkId, GroupId};
 use http::{HeaderValue, Response, header};
-
-use crate::response::{Json, JsonReply, no_content};
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -85,7 +84,7 @@ async fn end(Cluster(client): Cluster, Path([id]): Path<1>, Query(query): Query)
 async fn begin(gateway: Gateway, pass: Pass, mut request: Request) -> JsonReply<Session> {
     let keys = sealed_keys(&gateway.settings().keyring, &request.read_document(&gateway).await?)?;
     let client = gateway.client(pass);
-    super::restore::cluster::ensure_finished(client).await?;
+    cairn_gateway_maintenance::unfinished_restore::ensure_finished(client).await?;
     let session = backup::begin(client).await.map_err(refusal)?;
     let id = format!("{:016x}", session.id);
     tracing::info!(session = id, "backup session started");

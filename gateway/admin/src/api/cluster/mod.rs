@@ -8,6 +8,7 @@ use cairn_gateway_admin_types::status::{Health, Status};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::routing::extract::{Path, Query};
+use cairn_gateway_core::routing::response::{Json, JsonReply};
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::{Rejection, commands};
@@ -18,7 +19,6 @@ use futures::future::BoxFuture;
 use self::removal::Loss;
 use super::health::status;
 use super::{capacity, config};
-use crate::response::{Json, JsonReply};
 
 /// A change to the state of disks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use cairn_gateway_admin_types::chunks::PieceState;
+use cairn_gateway_maintenance::copies::{self, Copies};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::client::{Client, restore};
 use cairn_storage_api::cluster::tolerance;
@@ -11,7 +12,6 @@ use cairn_storage_api::meta::{Command, pending, queries};
 use cairn_storage_base::types::{ChunkId, ClusterMap, DiskId, DiskState, GroupId, Level};
 use tokio::time::Instant;
 
-use crate::api::copies::{self, Copies};
 use crate::api::health::{self, Observation};
 
 /// How long the search for lost chunks may take.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use cairn_gateway_admin_types::chunks::PieceState;
+use cairn_gateway_maintenance::copies::{self, Copies};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::client::restore::{AwaitedChunks, awaited_chunks};
 use cairn_storage_api::cluster::tolerance;
@@ -17,7 +18,6 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::{DISK_TIMEOUT, GROUP_TIMEOUT, Observation};
-use crate::api::copies::{self, Copies};
 
 /// The most entries of a group's repair queue that are looked up. The same limit applies to its corrupt chunks.
 const MAX_EXAMINED: usize = 1000;

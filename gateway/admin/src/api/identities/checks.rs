@@ -5,16 +5,15 @@ use cairn_gateway_core::gate::{Pass, admin_action, admit_caller_to_admin_action,
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{Caller, Identity, key_owner};
 use cairn_gateway_core::request::Request;
+use cairn_gateway_iam::iam::{self, AdminCall, Effect};
+use cairn_gateway_iam::identities::table;
+use cairn_gateway_iam::sts::resolve_signer;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::Entity;
 use http::Method;
 use tokio::sync::SemaphorePermit;
-
-use crate::iam::{self, AdminCall, Effect};
-use crate::identities::table;
-use crate::sts::resolve_signer;
 
 /// Checks a request that reads identities. For a non-root caller, returns a permit that limits how many user tables are
 /// in memory. Hold it until the response is built.

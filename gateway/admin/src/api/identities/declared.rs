@@ -3,9 +3,12 @@
 use cairn_gateway_admin_types::identities::{DeclaredKey, NewUser, Proof, Secret, Verified};
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_core::identity::new_user::new_user;
 use cairn_gateway_core::identity::{NO_KEY_NOR_BUCKETS, key_owner, policy_only_id};
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::response::json_response;
+use cairn_gateway_iam::identities::table;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::record::{AccessKey, MAX_IDENTITY_NAME_LEN};
@@ -14,9 +17,6 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use super::editor::Editor;
-use crate::identities::table;
-use crate::new_user::new_user;
-use crate::response::json_response;
 
 pub(super) async fn add_user(Path([name]): Path<1>, editor: Editor) -> Reply {
     add_keyless_user(name, UserId::random(), editor).await

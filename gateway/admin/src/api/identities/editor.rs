@@ -6,6 +6,8 @@ use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::gateway::document::Document;
 use cairn_gateway_core::request::{Reply, Request};
+use cairn_gateway_core::routing::response::no_content;
+use cairn_gateway_iam::identities::{change, renaming, table};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::query::UserTable;
@@ -13,8 +15,6 @@ use cairn_storage_api::meta::record::Entity;
 use serde::de::DeserializeOwned;
 
 use super::checks::check_change;
-use crate::identities::{change, renaming, table};
-use crate::response::no_content;
 
 /// An authorized request to change identities. It hides the cluster's client, so that every change is checked.
 pub(super) struct Editor {

@@ -2,13 +2,13 @@
 
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::response::no_content;
+use cairn_gateway_iam::identities::checked;
 use cairn_gateway_protocol::error::Code;
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::record::Entity;
 
 use super::editor::Editor;
-use crate::identities::checked;
-use crate::response::no_content;
 
 /// Creates a group, unless it exists.
 pub(super) async fn add(Path([name]): Path<1>, editor: Editor) -> Reply {

@@ -1,8 +1,11 @@
 //! The handlers for access keys.
 
 use cairn_gateway_admin_types::identities::{CreatedKey, KeyFields, KeyPair, Secret};
+use cairn_gateway_core::identity::new_user::new_keys;
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::response::{Json, JsonReply};
+use cairn_gateway_iam::identities::{first_key, parse_expiry, validate_policy};
 use cairn_gateway_policy::Kind;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
@@ -11,9 +14,6 @@ use cairn_storage_base::types::now_ms;
 
 use super::editor::Editor;
 use super::views;
-use crate::identities::{first_key, parse_expiry, validate_policy};
-use crate::new_user::new_keys;
-use crate::response::{Json, JsonReply};
 
 pub(super) async fn add(Path([name]): Path<1>, mut editor: Editor) -> JsonReply<CreatedKey> {
     let wanted = read_fields(&mut editor).await?;

@@ -12,10 +12,10 @@ mod views;
 use cairn_gateway_admin_types::routes::ROUTES;
 use cairn_gateway_core::routing::Routes;
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_core::routing::response::Json;
+use cairn_gateway_iam::identities::CurrentUsers;
 
 pub(super) use self::checks::check_read;
-use crate::identities::CurrentUsers;
-use crate::response::Json;
 
 pub(super) fn routes() -> Routes {
     Routes::default()

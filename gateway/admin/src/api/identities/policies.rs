@@ -2,13 +2,13 @@
 
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_core::routing::extract::Path;
+use cairn_gateway_iam::identities::{built_in, checked, validate_policy, validate_policy_name};
 use cairn_gateway_policy::{Kind, builtin};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::command::Holder;
 
 use super::editor::Editor;
-use crate::identities::{built_in, checked, validate_policy, validate_policy_name};
 
 pub(super) async fn put(Path([name]): Path<1>, mut editor: Editor) -> Reply {
     let name = validate_policy_name(&name)?;

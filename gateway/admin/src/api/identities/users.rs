@@ -2,8 +2,10 @@
 
 use cairn_gateway_admin_types::identities::{CreatedUser, KeyPair, Secret, Users};
 use cairn_gateway_core::identity::needs_policy;
+use cairn_gateway_core::identity::new_user::new_user;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::extract::{Cluster, Path};
+use cairn_gateway_core::routing::response::{Json, JsonReply};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::record::{Entity, UserRecord};
 use cairn_storage_api::meta::{RootCommand, queries};
@@ -11,8 +13,6 @@ use cairn_storage_base::types::ROOT_GROUP;
 
 use super::editor::Editor;
 use super::views;
-use crate::new_user::new_user;
-use crate::response::{Json, JsonReply};
 
 pub(super) async fn list(Cluster(client): Cluster, request: Request) -> JsonReply<Users> {
     let users = client.read(ROOT_GROUP, queries::Users {}).await?;

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use cairn_gateway_admin_types::identities::{Group, Groups, Key, Permissions, Policies, Policy, User, UserDetails};
+use cairn_gateway_iam::identities::{all_built_in, built_in, no_such};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::xml::iso_8601;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_api::meta::record::{self, AccessKey, Details, Entity, NamedPolicy, UserRecord, UserRights};
 use cairn_storage_base::types::UserId;
-
-use crate::identities::{all_built_in, built_in, no_such};
 
 pub fn summary(user: &UserRecord) -> User {
     let UserRecord { id, name, display_name, access_key, root, created_ms, .. } = user.clone();
@@ -107,7 +106,9 @@ mod tests {
 
     #[test]
     fn a_list_has_no_secrets() {
-        let user = crate::new_user::new_user(NewUser { name: "anna".to_owned(), ..NewUser::default() }).unwrap();
+        let user =
+            cairn_gateway_core::identity::new_user::new_user(NewUser { name: "anna".to_owned(), ..NewUser::default() })
+                .unwrap();
         let shown = encode(&super::summary(&user));
         assert!(shown.contains(&user.access_key) && !shown.contains(&user.secret_key));
     }

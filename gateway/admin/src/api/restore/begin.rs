@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
+use cairn_gateway_maintenance::restore::key;
+use cairn_gateway_maintenance::restore::wire::{Begin, Begun, Owner, Restored};
 use cairn_gateway_protocol::bucket_name;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_sse::{InheritError, inherit_keys};
@@ -11,9 +13,7 @@ use cairn_storage_api::meta::{Command, Rejection, RootCommand, commands};
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{BucketId, GroupId, UserId};
 
-use super::key;
 use super::target::{Found, Progress, Target, rejected};
-use super::wire::{Begin, Begun, Owner, Restored};
 
 /// The longest description of a restore's source, in bytes.
 const MAX_SOURCE_LEN: usize = 512;

@@ -3,6 +3,7 @@
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::Request;
+use cairn_gateway_maintenance::restore::cluster::parse_hash;
 use cairn_gateway_protocol::body::body_read_error;
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
 use cairn_storage_api::client::{Client, restore};
@@ -30,9 +31,4 @@ pub(super) fn parse_group(client: &Client, text: &str) -> Result<GroupId, S3Erro
     let exists = |group: &GroupId| client.map().metadata_groups().any(|other| other == *group);
     let group = text.parse().ok().map(GroupId).filter(exists);
     group.ok_or_else(|| S3Error::with(Code::InvalidArgument, "The cluster has no such metadata group."))
-}
-
-pub(super) fn parse_hash(text: &str) -> Result<[u8; 32], S3Error> {
-    let invalid = |_| S3Error::with(Code::InvalidArgument, "A chunk's hash is 64 hexadecimal digits.");
-    hex::FromHex::from_hex(text).map_err(invalid)
 }

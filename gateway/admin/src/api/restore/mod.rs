@@ -1,15 +1,10 @@
 //! The routes below `/_cairn/admin/v1/restore`, with which `cairn restore` writes into a running cluster. Only root may
-//! use them. [`wire`] has the bodies of the `POST` requests and their responses. [`offline`] serves the restore of a whole
-//! cluster, which runs without a gateway.
+//! use them. [`wire`] has the bodies of the `POST` requests and their responses.
 
 mod begin;
 mod chunk;
-pub mod cluster;
-pub mod key;
-pub mod offline;
 mod steps;
 mod target;
-pub mod wire;
 
 use axum::middleware::{Next, from_fn};
 use cairn_gateway_admin_types::call::Empty;
@@ -19,12 +14,13 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::Routes;
 use cairn_gateway_core::routing::extract::{Cluster, Path, Query};
+use cairn_gateway_core::routing::response::json_response;
+use cairn_gateway_maintenance::restore::{cluster, key, wire};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_base::types::Level;
 use serde::de::DeserializeOwned;
 
 use self::target::Target;
-use crate::response::json_response;
 
 pub(super) fn routes() -> Routes {
     Routes::default()

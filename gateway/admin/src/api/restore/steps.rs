@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_gateway_core::request::Reply;
+use cairn_gateway_core::routing::response::json_response;
 use cairn_gateway_data::{Since, aged};
+use cairn_gateway_maintenance::restore::wire::{Content, Data, Existing, MAX_KEYS, NewVersion, Restored, Step};
 use cairn_gateway_protocol::error::{S3Error, invalid_argument};
 use cairn_storage_api::meta::backup::BackupCommand;
 use cairn_storage_api::meta::command::{
@@ -22,8 +24,6 @@ use cairn_storage_base::types::{
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::target::{Target, rejected};
-use super::wire::{Content, Data, Existing, MAX_KEYS, NewVersion, Restored, Step};
-use crate::response::json_response;
 
 /// The number of keys whose versions are counted concurrently.
 const CONCURRENT_COUNTS: usize = 32;

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use cairn_gateway_admin_types::identities::{NewUser, Secret};
 use cairn_gateway_admin_types::site::{KeyCopy, SiteKey, SiteRights, SiteUser, UserCopy};
+use cairn_gateway_core::identity::new_user::new_user;
 use cairn_gateway_core::identity::{NO_KEY, NO_KEY_NOR_BUCKETS};
+use cairn_gateway_iam::identities::{built_in, checked, renaming, validate_policy};
 use cairn_gateway_policy::Kind;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
@@ -15,8 +17,6 @@ use cairn_storage_api::meta::record::{
 };
 
 use super::view;
-use crate::identities::{built_in, checked, renaming, validate_policy};
-use crate::new_user::new_user;
 
 type Commands = Result<Vec<RootCommand>, S3Error>;
 

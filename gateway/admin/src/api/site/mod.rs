@@ -13,14 +13,13 @@ use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::request::{Reply, Request};
 use cairn_gateway_core::routing::Routes;
 use cairn_gateway_core::routing::extract::{Path, Query};
+use cairn_gateway_core::routing::response::{json_response, no_content};
+use cairn_gateway_iam::identities::{CurrentUsers, apply, table};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::RootCommand;
 use cairn_storage_api::meta::query::UserTable;
 use cairn_storage_base::types::Level;
 use serde::de::DeserializeOwned;
-
-use crate::identities::{CurrentUsers, apply, table};
-use crate::response::{json_response, no_content};
 
 /// The longest request, in bytes: enough for all settings of a bucket at their largest.
 const MAX_LEN: usize = 12 << 20;

@@ -7,6 +7,7 @@ use cairn_gateway_admin_types::site::{Site, SiteKey, SiteRights, SiteTarget, Sit
 use cairn_gateway_core::gate::Pass;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{BucketCreation, NO_KEY, needs_policy};
+use cairn_gateway_iam::identities::no_such;
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::UserTable;
@@ -14,8 +15,6 @@ use cairn_storage_api::meta::record::{AccessKey, Details, Entity, Group, UserRec
 use cairn_storage_api::seal::Keyring;
 use cairn_storage_base::types::{ROOT_GROUP, now_ms};
 use sha2::{Digest, Sha256};
-
-use crate::identities::no_such;
 
 const BUCKETS_PER_PAGE: u32 = 1_000;
 

@@ -12,13 +12,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cairn_gateway_admin::sts::resolve_and_record;
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{Caller, Identity, Signer};
 use cairn_gateway_core::rates::Holder;
 use cairn_gateway_core::request::{Content, SignatureFacts};
 use cairn_gateway_core::users::KnownKey;
+use cairn_gateway_iam::sts::resolve_and_record;
 use cairn_gateway_protocol::auth::{self, Parsed, Payload, Place, RequestHead, Rules, SignedRequest};
 use cairn_gateway_protocol::checksum;
 use cairn_gateway_protocol::error::{Code, S3Error};

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use cairn_gateway_admin::sts::resolve_signer;
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::Signer;
 use cairn_gateway_core::users::KnownKey;
+use cairn_gateway_iam::sts::resolve_signer;
 use cairn_gateway_ops::listener::Identify;
 use cairn_gateway_protocol::error::Code;
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use axum::body::Body;
-use cairn_gateway_admin::sts::{Login, record_rejection};
 use cairn_gateway_console as console;
 use cairn_gateway_console::language::t;
 use cairn_gateway_core::identity::{Identity, Signer};
 use cairn_gateway_core::rates::Holder;
 use cairn_gateway_core::request::Reply;
+use cairn_gateway_iam::sts::{Login, record_rejection};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::origin::holder;
 use cairn_gateway_protocol::params::Params;

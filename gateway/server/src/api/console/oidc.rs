@@ -11,11 +11,11 @@
 //! the login instead of being truncated, because a Deny might depend on a dropped group.
 
 use axum::body::Body;
-use cairn_gateway_admin::sts::{ATTEMPT_SECONDS, Attempt};
 use cairn_gateway_console as console;
 use cairn_gateway_console::language::t;
 use cairn_gateway_core::claims::is_about_unknown_claim;
 use cairn_gateway_core::request::Reply;
+use cairn_gateway_iam::sts::{ATTEMPT_SECONDS, Attempt};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::header::ORIGIN;
 use http::request;

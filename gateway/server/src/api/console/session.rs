@@ -7,13 +7,13 @@
 use axum::body::Body;
 use axum::extract::Request;
 use axum::middleware::Next;
-use cairn_gateway_admin::sts::{Login, record_rejection};
 use cairn_gateway_console::language::t;
 use cairn_gateway_console::{self as console, ConsoleRequest};
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::identity::{Caller, Identity};
 use cairn_gateway_core::request::Reply;
 use cairn_gateway_core::routing::extract::Once;
+use cairn_gateway_iam::sts::{Login, record_rejection};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, request};

@@ -7,10 +7,10 @@
 //! A form stores only what its signed policy allows, whole or not at all.
 
 use axum::body::Body;
-use cairn_gateway_admin::sts::resolve_and_record;
 use cairn_gateway_core::audit::Trail;
 use cairn_gateway_core::identity::{Caller, Identity, Signer};
 use cairn_gateway_core::request::{Content, Reply, Request, SignatureFacts};
+use cairn_gateway_iam::sts::resolve_and_record;
 use cairn_gateway_ops::dispatch::dispatch;
 use cairn_gateway_ops::multipart::complete::location;
 use cairn_gateway_protocol::auth::sign::uri_encode;

@@ -1,7 +1,7 @@
 //! Collects versions that need no chunks, so that one request writes many. No I/O.
 
 use anyhow::Result;
-use cairn_gateway_admin::api::restore::wire::{self, MAX_KEYS, MAX_LEN, NewVersion};
+use cairn_gateway_maintenance::restore::wire::{self, MAX_KEYS, MAX_LEN, NewVersion};
 
 /// The most versions of one key in a batch. The server writes them one after another, while the next batch waits.
 pub const MAX_VERSIONS_OF_KEY: usize = 16;

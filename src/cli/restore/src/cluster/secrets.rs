@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use cairn_cli_backup::repository::Index;
-use cairn_gateway_admin::api::restore::offline;
+use cairn_gateway_maintenance::restore::offline;
 use cairn_storage::cluster::RootCredentials;
 use cairn_storage::node::Node;
 use cairn_storage::seal::PortableKey;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Error, Result, ensure};
 use cairn_cli_backup::repository::Fault;
 use cairn_cli_common::scope::Scope;
-use cairn_gateway_admin::api::restore::wire::Data;
+use cairn_gateway_maintenance::restore::wire::Data;
 use cairn_storage_api::meta::query::VersionEntry;
 use cairn_storage_api::meta::record::Label;
 use futures::{StreamExt, stream};

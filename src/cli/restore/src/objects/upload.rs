@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use cairn_cli_backup::task::retry;
 use cairn_cli_common::endpoint::{Endpoint, status_of};
-use cairn_gateway_admin::api::restore::wire::Data;
+use cairn_gateway_maintenance::restore::wire::Data;
 use cairn_gateway_protocol::auth::sign::uri_encode;
 use cairn_gateway_protocol::tags::Tags;
 use cairn_gateway_protocol::{attributes, checksum};
