@@ -109,11 +109,11 @@ deb: build
 
 # A Python wheel with the binary and a pytest plugin, in ./dist.
 wheel: build
-	scripts/make-wheel $(CAIRN) dist
+	scripts/package/make-wheel $(CAIRN) dist
 
 # An archive, the Debian package, the wheel and their checksums, in ./dist.
 dist: build
-	scripts/make-dist $(CAIRN) dist
+	scripts/package/make-dist $(CAIRN) dist
 
 # The documentation as HTML, in ./book.
 book:
@@ -123,33 +123,33 @@ book:
 lint: deps-build deps-lint
 	$(CARGO) fmt --all --check
 	scripts/lint
-	scripts/check-features
-	$(VENV)-lint/bin/python scripts/check-dependencies
+	scripts/lint.d/check-features
+	$(VENV)-lint/bin/python scripts/lint.d/check-dependencies
 	$(VENV)-lint/bin/pytest -q -p no:cacheprovider tests/source
 	$(CARGO_DEV) test --quiet --package cairn-source-checks
 	$(CARGO_DEV) clippy --workspace --all-targets -- -D warnings
 	$(CARGO_DEV) clippy --workspace --test end_to_end -- -D warnings
 
 deps-build:
-	@scripts/install-build-dependencies
+	@scripts/install/install-build-dependencies
 
 deps-lint:
 	@scripts/install-lint-dependencies
 
 deps-faults:
-	@scripts/install-fault-dependencies
+	@scripts/install/install-fault-dependencies
 
 deps-nextest:
-	@scripts/install-nextest
+	@scripts/install/install-nextest
 
 deps-clients:
-	@scripts/install-client-dependencies
+	@scripts/install/install-client-dependencies
 
 deps-test: deps-clients
-	@scripts/install-test-dependencies
+	@scripts/install/install-test-dependencies
 
 deps-full: deps-build deps-test deps-lint
-	@scripts/install-full-test-dependencies
+	@scripts/install/install-full-test-dependencies
 
 old-release: deps-build
 	@scripts/build-old-release f172897 >/dev/null

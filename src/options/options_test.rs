@@ -177,7 +177,7 @@ fn a_domain_is_the_same_with_a_dot_at_its_end() {
 
 #[test]
 fn the_packaged_file_names_only_existing_settings() {
-    let file = include_str!("../../scripts/deb/cairn.toml").lines().filter_map(|line| line.strip_prefix("# "));
+    let file = include_str!("../../scripts/package/deb/cairn.toml").lines().filter_map(|line| line.strip_prefix("# "));
     let is_setting = |line: &&str| line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '));
     let settings: Vec<_> = file.filter(is_setting).collect();
     let given: SettingArgs = toml::from_str(&settings.join("\n")).unwrap();

@@ -14,10 +14,10 @@ from conftest import BINARY
 from harness.tools import eventually
 
 sys.path.append(str(Path(__file__).parents[3] / "scripts"))
-from bench_common.launcher import CLIENT_ENVIRONMENT, KIB, MIB
-from bench_common.signing import sign
-from bench_common.slow_clients import BUCKET, Crowd, socket_backlogs
-from bench_report.crowd import GATEWAY, Outcome, check_memory, check_stored_form, started
+from benchmarks.common.launcher import CLIENT_ENVIRONMENT, KIB, MIB
+from benchmarks.common.signing import sign
+from benchmarks.common.slow_clients import BUCKET, Crowd, socket_backlogs
+from benchmarks.report.crowd import GATEWAY, Outcome, check_memory, check_stored_form, started
 
 # Shorter than the server's timeouts, which would free a blocked request too.
 BLOCKED_SECONDS = 20

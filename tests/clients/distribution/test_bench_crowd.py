@@ -15,10 +15,10 @@ from distribution.test_bench_scripts import ABOUT, PAGE, ROOT, render, saved  # 
 from harness.tools import eventually
 
 sys.path.append(str(Path(__file__).parents[3] / "scripts"))
-from bench_common.bystanders import Sample
-from bench_common.launcher import Launcher
-from bench_common.slow_clients import Crowd
-from bench_report.crowd import Load, Outcome, Progress, Report, check_bystanders
+from benchmarks.common.bystanders import Sample
+from benchmarks.common.launcher import Launcher
+from benchmarks.common.slow_clients import Crowd
+from benchmarks.report.crowd import Load, Outcome, Progress, Report, check_bystanders
 
 
 @contextlib.contextmanager

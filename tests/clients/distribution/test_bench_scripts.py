@@ -16,8 +16,8 @@ from conftest import BINARY
 
 ROOT = Path(__file__).parents[3]
 sys.path.append(str(ROOT / "scripts"))
-from bench_common import counts, launcher, rounds  # noqa: E402
-from bench_report import pairs, plan, results  # noqa: E402
+from benchmarks.common import counts, launcher, rounds  # noqa: E402
+from benchmarks.report import pairs, plan, results  # noqa: E402
 
 
 def read_runs(file):

@@ -89,7 +89,9 @@ def write_files(root: Path, files: dict[str, str]) -> None:
 
 def maintainer_scripts(commit: str | None) -> dict[str, str]:
     if commit is None:
-        return {path.name: path.read_text() for path in (TOP / "scripts/deb").glob("p*")}
+        scripts = {path.name: path.read_text() for path in (TOP / "scripts/package/deb").glob("p*")}
+        assert scripts
+        return scripts
     if run("git", "-C", TOP, "cat-file", "-e", commit, ok=None).returncode != 0:
         pytest.skip(f"the clone lacks commit {commit}")
     names = ("postinst", "prerm", "postrm")
@@ -98,7 +100,7 @@ def maintainer_scripts(commit: str | None) -> dict[str, str]:
 
 def build_package(root: Path, version: str, commit: str | None) -> None:
     control = f"Package: cairn\nVersion: {version}\nArchitecture: all\nMaintainer: Test\nDescription: Test\n"
-    unit = (TOP / "scripts/deb/cairn.service").read_text()
+    unit = (TOP / "scripts/package/deb/cairn.service").read_text()
     tree = root / "package"
     write_files(tree, {"version": version, "etc/cairn/cairn.toml": "", "usr/lib/systemd/system/cairn.service": unit})
     write_files(tree / "DEBIAN", maintainer_scripts(commit) | {"control": control})

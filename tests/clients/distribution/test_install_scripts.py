@@ -55,13 +55,15 @@ def system(tmp_path):
 def test_libclang_is_found_beside_clang_and_no_other_linker_is_needed(system, tmp_path, file):
     (tmp_path / "usr" / file).parent.mkdir()
     (tmp_path / "usr" / file).touch()
-    result = system("install-build-dependencies", COMPILERS)
+    result = system("install/install-build-dependencies", COMPILERS)
     assert (result.returncode, result.stderr) == (0, "")
 
 
 @pytest.mark.parametrize(("library", "status"), [("libclang-14.so.13", 0), ("libclang-cpp.so.14", 1)])
 def test_libclang_is_found_through_the_dynamic_linker(system, library, status):
-    assert system("install-build-dependencies", COMPILERS | {"ldconfig": f"echo {library}"}).returncode == status
+    assert (
+        system("install/install-build-dependencies", COMPILERS | {"ldconfig": f"echo {library}"}).returncode == status
+    )
 
 
 @pytest.mark.parametrize(
@@ -73,7 +75,7 @@ def test_sudo_may_ask_for_its_password_only_on_a_terminal(system, manager, packa
     controller, terminal = pty.openpty()
     with os.fdopen(controller), os.fdopen(terminal):
         stdin = terminal if on_terminal else subprocess.DEVNULL
-        result = system("install-build-dependencies", {manager: APT, "sudo": SUDO}, stdin)
+        result = system("install/install-build-dependencies", {manager: APT, "sudo": SUDO}, stdin)
     command = rf"{manager} .* {re.escape(packages)}$"
     assert f"Missing packages: {packages}\n" in result.stderr
     assert bool(re.search(f"^sudo .*{command}", result.calls, re.M)) == on_terminal
@@ -81,13 +83,13 @@ def test_sudo_may_ask_for_its_password_only_on_a_terminal(system, manager, packa
 
 
 def test_macos_is_sent_to_the_image_before_anything_is_installed(system):
-    result = system("install-build-dependencies", {"uname": "echo Darwin"})
+    result = system("install/install-build-dependencies", {"uname": "echo Darwin"})
     assert result.returncode == 1 and "docker build" in result.stderr
     assert result.calls == "uname -s\n"
 
 
 def test_servers_are_unpacked_and_what_is_installed_is_listed(system):
-    result = system("install-test-dependencies", {"id": "echo 0", "apt-get": APT, "dpkg": ""})
+    result = system("install/install-test-dependencies", {"id": "echo 0", "apt-get": APT, "dpkg": ""})
     assert result.returncode == 0, result.stderr
     installed, downloaded = (" ".join(re.findall(f"{verb} .*", result.calls)) for verb in ["install -y", "download"])
     assert "s3cmd" in installed and "Installing: libdependency" in result.stderr

@@ -114,6 +114,6 @@ def test_an_unused_dependency_or_feature_is_found(repository, manifest, patterns
         "src/main.rs": "// spare::run();\nfn main() { used::fast(); }\n",
         "scripts/lint.d/features.toml": patterns,
     }
-    result = lint(repository, files, SCRIPTS / "check-dependencies")
+    result = lint(repository, files, SCRIPTS / "lint.d/check-dependencies")
     assert (result.returncode, len(result.stderr.splitlines())) == ((1, 1) if finding else (0, 0)), result.stderr
     assert (finding or "") in result.stderr

@@ -36,7 +36,7 @@ def serving(wrapper, directory, port, variables, **streams):
 
 def test_the_systemd_unit_keeps_the_log_and_not_the_secret_key(tmp_path):
     unit = configparser.ConfigParser(strict=False, interpolation=None)
-    unit.read(TOP / "scripts/deb/cairn.service")
+    unit.read(TOP / "scripts/package/deb/cairn.service")
     # The defaults are those of systemd.exec(5).
     output, error = unit["Service"].get("StandardOutput", "journal"), unit["Service"].get("StandardError", "inherit")
     port, journal = free_port(), tmp_path / "journal"
@@ -54,11 +54,11 @@ def test_the_systemd_unit_keeps_the_log_and_not_the_secret_key(tmp_path):
 
 @pytest.mark.full
 def test_the_packaged_state_file_works_as_its_comment_says(tmp_path):
-    text = example("scripts/deb/state.toml")
+    text = example("scripts/package/deb/state.toml")
     assert "add CAIRN_APPLY=/etc/cairn/state.toml to /etc/cairn/environment" in text
     (tmp_path / "state.toml").write_text(text)
     variables = {
-        "CAIRN_CONFIG": str(TOP / "scripts/deb/cairn.toml"),
+        "CAIRN_CONFIG": str(TOP / "scripts/package/deb/cairn.toml"),
         "CAIRN_APPLY": str(tmp_path / "state.toml"),
         "APP_SECRET_KEY": "the secret key of app",
     }

@@ -24,7 +24,10 @@ def dist(tmp_path_factory):
     directory = tmp_path_factory.mktemp("dist")
     environment = {name: value for name, value in os.environ.items() if name not in ("DEBEMAIL", "DEBFULLNAME")}
     run(
-        TOP / "scripts/make-dist", shutil.which(BINARY), directory, env=environment | {"DPKG_DEB_COMPRESSOR_LEVEL": "0"}
+        TOP / "scripts/package/make-dist",
+        shutil.which(BINARY),
+        directory,
+        env=environment | {"DPKG_DEB_COMPRESSOR_LEVEL": "0"},
     )
     return directory
 

@@ -55,7 +55,7 @@ def test_a_failed_start_reports_its_cause(cairn_s3):
 
 
 def test_the_platform_tag_covers_every_library():
-    platform_tag = runpy.run_path(str(TOP / "scripts/make-wheel"))["platform_tag"]
+    platform_tag = runpy.run_path(str(TOP / "scripts/package/make-wheel"))["platform_tag"]
     for versions, tag in [
         (["GLIBC_2.9", "GLIBC_2.34"], "manylinux_2_34_x86_64"),
         (["GLIBC_2.34", "GLIBCXX_3.4.30"], "manylinux_2_35_x86_64"),
@@ -69,7 +69,7 @@ def test_the_platform_tag_covers_every_library():
 
 @pytest.mark.full
 def test_the_documented_examples_pass_in_a_new_virtual_environment(tmp_path):
-    wheel = run(TOP / "scripts/make-wheel", shutil.which(BINARY), tmp_path).stdout.strip()
+    wheel = run(TOP / "scripts/package/make-wheel", shutil.which(BINARY), tmp_path).stdout.strip()
     programs, temporary = tmp_path / "venv/bin", tmp_path / "tmp"
     temporary.mkdir()
     run(sys.executable, "-m", "venv", "--without-pip", programs.parent)

@@ -26,7 +26,7 @@ with warnings.catch_warnings():
     warnings.simplefilter("ignore", DeprecationWarning)
     import kafka
 
-# Where scripts/install-test-brokers puts them.
+# Where scripts/install/install-test-brokers puts them.
 DEBIAN, KAFKA = pathlib.Path(f"{sys.prefix}-brokers"), pathlib.Path(f"{sys.prefix}-kafka")
 PASSWORD = "s3cret/@word"
 HOST = "127.0.0.1"

@@ -1,4 +1,4 @@
-"""Terraform's AWS provider against IAM, by OpenTofu. `scripts/install-full-test-dependencies` fetches both from conda-forge;
+"""Terraform's AWS provider against IAM, by OpenTofu. `scripts/install/install-full-test-dependencies` fetches both from conda-forge;
 `CAIRN_TERRAFORM` names another conda prefix that has them."""
 
 import json

@@ -74,7 +74,7 @@ fn oversized_crates(workspace: &Workspace, max_lines: usize) -> Vec<String> {
 
 fn storage_engines_in_gateway(workspace: &Workspace) -> Vec<String> {
     let is_engine = |package: &str| package.contains("rocksdb") || package.starts_with("openraft");
-    // The test support crate runs the real state machines. `scripts/check-features` keeps it out of the binary.
+    // The test support crate runs the real state machines. `scripts/lint.d/check-features` keeps it out of the binary.
     let crates = workspace.crates.iter().filter(|(name, _)| *name != "cairn-gateway-testing");
     let gateway = crates.filter(|(_, member)| member.directory.starts_with("gateway"));
     gateway.filter_map(|(name, _)| workspace.dependency_chain(name, &is_engine)).collect()

@@ -14,10 +14,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from bench_common.bystanders import CLIENTS, FILE_BYTES, Sample, bystander, round_trip
-from bench_common.launcher import FAILURES, KIB, MIB, BenchError, Launcher
-from bench_common.servers import PEERS, Server, Setup, prepared
-from bench_common.slow_clients import BUCKET, Crowd, socket_backlogs
+from benchmarks.common.bystanders import CLIENTS, FILE_BYTES, Sample, bystander, round_trip
+from benchmarks.common.launcher import FAILURES, KIB, MIB, BenchError, Launcher
+from benchmarks.common.servers import PEERS, Server, Setup, prepared
+from benchmarks.common.slow_clients import BUCKET, Crowd, socket_backlogs
 
 from .markdown import FAILED, number, table
 

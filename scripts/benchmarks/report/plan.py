@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from bench_common.launcher import KIB
-from bench_common.rounds import COUNTS, DELAYED_PUT, LARGE, MEDIUM, SMALL, Cell, Stage
+from benchmarks.common.launcher import KIB
+from benchmarks.common.rounds import COUNTS, DELAYED_PUT, LARGE, MEDIUM, SMALL, Cell, Stage
 
 CELLS = SMALL + LARGE
 # Titles by kind of server. Cairn comes first.

@@ -9,9 +9,9 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
-from bench_common import rounds
-from bench_common.launcher import MIB
-from bench_common.rounds import Cell, Record
+from benchmarks.common import rounds
+from benchmarks.common.launcher import MIB
+from benchmarks.common.rounds import Cell, Record
 
 from . import plan
 

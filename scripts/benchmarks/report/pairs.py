@@ -6,8 +6,8 @@ import statistics
 from pathlib import Path
 from typing import NamedTuple
 
-from bench_common import counts, rounds
-from bench_common.rounds import COUNTS, Cell, Record, request_name
+from benchmarks.common import counts, rounds
+from benchmarks.common.rounds import COUNTS, Cell, Record, request_name
 
 from .markdown import FAILED, UNKNOWN, number, table
 from .results import CPU, RATE, median, round_counts, select

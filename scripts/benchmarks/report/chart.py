@@ -1,6 +1,6 @@
 """Draws the README's chart: one panel of bars for each workload on three nodes, without Cairn's chunk cache."""
 
-from bench_common.rounds import Cell, request_name
+from benchmarks.common.rounds import Cell, request_name
 
 from .plan import CELLS, CODED, COPIES, DELAYS, delayed
 from .results import Results, unit

@@ -2,9 +2,9 @@
 
 from itertools import accumulate
 
-from bench_common import counts
-from bench_common.launcher import MIB
-from bench_common.rounds import COUNTS, LARGE, MIN_DELAY_FOR_ROUND_TRIPS_MS, Cell, Record, request_name
+from benchmarks.common import counts
+from benchmarks.common.launcher import MIB
+from benchmarks.common.rounds import COUNTS, LARGE, MIN_DELAY_FOR_ROUND_TRIPS_MS, Cell, Record, request_name
 
 from .markdown import FAILED, number, table
 from .plan import CELLS, CODED, COPIES, DELAYS, ONE_PROCESS, SUSTAINED, delayed
