@@ -6,11 +6,11 @@ import tarfile
 
 import pytest
 
-from backup.test_online_backup import BUCKET, Site
 from conftest import BINARY
+from harness.backup_site import BUCKET, Site
 from harness.data_fixture import Store
+from harness.fixture_checks import FIXTURES, check
 from harness.tools import run
-from upgrade.test_fixtures import FIXTURES, check
 
 
 def test_an_unchanged_backup_of_small_objects_adds_under_two_percent(tmp_path, request):

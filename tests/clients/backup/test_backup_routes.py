@@ -11,8 +11,8 @@ import pytest
 import requests
 
 from conftest import REGION, Cluster, Service
+from harness.admin_api import admin
 from harness.tools import eventually
-from s3.server.test_faults import admin
 
 # The base point of Curve25519. These tests do not open the sealed key.
 SESSION = {"public_key": base64.b64encode(bytes([9]) + bytes(31)).decode()}

@@ -12,14 +12,14 @@ import threading
 
 import pytest
 
-from backup.test_online_backup import BUCKET, flip, proxy, remote, shared, shared_server, site  # noqa: F401
 from conftest import BINARY, Keys
+from harness.admin_api import admin
+from harness.backup_site import BUCKET, flip, proxy, remote, shared, shared_server, site  # noqa: F401
 from harness.data_fixture import Store
+from harness.fixture_checks import FIXTURES
 from harness.history import Cairn
 from harness.saved import save
 from harness.tools import eventually, run, tree
-from s3.server.test_faults import admin
-from upgrade.test_fixtures import FIXTURES
 
 
 def back_up_a_change(site):

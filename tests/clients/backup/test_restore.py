@@ -1,5 +1,7 @@
 """`cairn restore` forms a new cluster from a backup, and heals damaged objects in a running one."""
 
+# ruff: noqa: F811
+
 import dataclasses
 import json
 import os
@@ -12,7 +14,19 @@ import time
 import pytest
 import requests
 
-from harness.restore_site import MIB, RULE, Repository, Site, content, fill, flip, inventory, set_versioning, status_of
+from harness.restore_site import (
+    MIB,
+    RULE,
+    Repository,
+    Site,
+    content,
+    fill,
+    flip,
+    inventory,
+    set_versioning,
+    sites,  # noqa: F401
+    status_of,
+)
 from harness.sites import replicate, rule
 from harness.tools import eventually
 
@@ -56,19 +70,6 @@ def lost(tmp_path_factory):
     for disk in site.disks:
         shutil.rmtree(disk)
     return Lost(repository, site.root, alice, reader, buckets, upload, later)
-
-
-@pytest.fixture
-def sites(tmp_path):
-    made = []
-
-    def make(*arguments, **variables):
-        made.append(Site(tmp_path / f"site{len(made)}", *arguments, **variables))
-        return made[-1]
-
-    yield make
-    for site in made:
-        site.kill()
 
 
 def assert_restored(site, lost):

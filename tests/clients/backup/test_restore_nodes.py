@@ -2,7 +2,6 @@
 
 # ruff: noqa: F811
 
-import json
 import secrets
 import shutil
 import signal
@@ -10,47 +9,17 @@ import signal
 import pytest
 from botocore.exceptions import ClientError
 
-from backup.test_restore import sites  # noqa: F401
-from conftest import BINARY
-from harness.restore_site import KIB, MIB, Repository, Site, content, flip, status_of
-from harness.tools import eventually, run
-from space.test_small_volumes import volume  # noqa: F401
-
-SIZES = {"inline": 100, "deleted": 20 * KIB, "kept": 30 * KIB, "largest": 40 * KIB}
-
-
-def back_up(directory, sizes, **variables):
-    site = Site(directory, **variables).start("--metadata-groups", "2")
-    try:
-        site.s3.create_bucket(Bucket="bucket")
-        for key, size in sizes.items():
-            site.s3.put_object(Bucket="bucket", Key=key, Body=content(size, key))
-        return site.back_up()
-    finally:
-        site.kill()
-        shutil.rmtree(site.disks[0])
-
-
-@pytest.fixture(scope="module")
-def small(tmp_path_factory):
-    return back_up(tmp_path_factory.mktemp("small"), SIZES)
-
-
-def start_without_chunks(site, repository, *flags):
-    assert "--chunks" in site.offline("restore", *repository.words, *site.disks, "--metadata-only", *flags)
-    return site.start()
-
-
-def status(site):
-    return json.loads(run(BINARY, "status", "--json", env=site.environment(), ok=None).stdout)
-
-
-def problems(site):
-    return {problem["kind"] for problem in status(site)["problems"]}
-
-
-def is_intact(site, key, size):
-    return site.s3.get_object(Bucket="bucket", Key=key)["Body"].read() == content(size, key)
+from harness.restore_nodes import SIZES, back_up, is_intact, problems, small, start_without_chunks, status  # noqa: F401
+from harness.restore_site import (
+    MIB,
+    Repository,
+    content,
+    flip,
+    sites,  # noqa: F401
+    status_of,
+)
+from harness.tools import eventually
+from harness.volumes import volume  # noqa: F401
 
 
 def test_a_cluster_is_degraded_and_names_the_remedy_until_its_chunks_are_back(small, sites):

@@ -11,13 +11,19 @@ import time
 
 import pytest
 
-from backup.test_restore import sites  # noqa: F401
-from backup.test_restore_nodes import SIZES, is_intact, problems, small, start_without_chunks, status  # noqa: F401
 from conftest import BINARY
 from harness.data_fixture import Store
-from harness.restore_site import KIB, Repository, content, flip, status_of
+from harness.fixture_checks import FIXTURES
+from harness.restore_nodes import SIZES, is_intact, problems, small, start_without_chunks, status  # noqa: F401
+from harness.restore_site import (
+    KIB,
+    Repository,
+    content,
+    flip,
+    sites,  # noqa: F401
+    status_of,
+)
 from harness.tools import eventually, run
-from upgrade.test_fixtures import FIXTURES
 
 NEW_SIZE = 20 * KIB
 

@@ -16,16 +16,15 @@ from botocore.exceptions import ClientError
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from cluster.test_supervisor import inject
-from disks.test_host_limits import LOG_EVERY_REQUEST, connect, round_trip
 from harness import pki
 from harness.alert_replay import Alert, Monitor, instance
+from harness.host_limits import LOG_EVERY_REQUEST, connect, round_trip
 from harness.pages import answers
-from harness.server_process import ROOT, servers
+from harness.server_process import ROOT, inject, servers
 from harness.sites import replicate, rule, versioned_bucket
 from harness.tools import eventually, run
+from harness.volumes import leave_free, volume  # noqa: F401
 from s3.server.test_monitoring import prometheus_of_the_guide
-from space.test_small_volumes import leave_free, volume  # noqa: F401
 
 pytestmark = pytest.mark.full
 

@@ -12,7 +12,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from conftest import BINARY, Keys
-from disks.test_host_limits import connect, repeat_for, round_trip
+from harness.host_limits import connect, repeat_for, round_trip
 from harness.namespace import namespace
 from harness.pages import answers
 from harness.server_process import VARIABLES, servers

@@ -14,12 +14,12 @@ from botocore.exceptions import ClientError
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from disks.test_host_limits import connect, repeat_for, round_trip
 from harness import pki
+from harness.host_limits import connect, repeat_for, round_trip
 from harness.namespace import namespace
 from harness.pages import TOP, running
 from harness.ports import free_port
-from harness.server_process import Server, servers
+from harness.server_process import gateway, inject, servers
 from harness.tools import eventually, scaled, wait_for_log
 
 TABLE = re.findall(r': (\w+) = "([\w-]+)"', (TOP / "storage/base/src/supervisor/tasks.rs").read_text())
@@ -36,11 +36,6 @@ def tasks(outcome):
     return names
 
 
-def inject(server, fault, *names):
-    with server.log.with_name("faults").open("a") as file:
-        file.write("".join(f"{fault} {name}\n" for name in names))
-
-
 def start(server):
     server.start(CAIRN_TASK_FAULTS=str(server.log.with_name("faults")))
 
@@ -53,17 +48,6 @@ def wait_for_restarts(server, names):
 
 def metrics(server):
     return requests.get(f"http://127.0.0.1:{server.ports['metrics']}/metrics", timeout=20).text
-
-
-@contextlib.contextmanager
-def gateway(directory, seed):
-    process = Server(directory / "gateway", 0)
-    process.role = "gateway"
-    process.arguments = [word for word in process.arguments if not word.startswith("--rpc")] + ["--join", seed]
-    try:
-        yield process
-    finally:
-        process.kill()
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from harness.browser import chromium, log_in, look, window  # noqa: F401
 from conftest import Keys, Process, Service, free_port
 from harness.expect import error
-from s3.access.test_application_keys import copy_with_default_rclone, paste
+from harness.clean_shell import copy_with_default_rclone, paste
 from s3.access.test_iam import client_of, document
 
 HOME = "/_cairn/console"

@@ -9,8 +9,8 @@ import pytest
 import requests
 
 from conftest import Cluster, Keys, Service
+from harness.clean_shell import copy_with_default_rclone
 from harness.expect import error
-from s3.access.test_application_keys import copy_with_default_rclone
 from s3.access.test_iam import client_of
 
 

@@ -7,9 +7,9 @@ import threading
 
 import pytest
 
-from backup.test_restore import sites  # noqa: F401
 from conftest import BINARY
 from harness.own_client import Proxy
+from harness.restore_site import sites  # noqa: F401
 from harness.tools import run
 
 UNAVAILABLE = (503, json.dumps({"code": "ServiceUnavailable", "message": "The disk is down"}).encode())

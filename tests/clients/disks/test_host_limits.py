@@ -7,56 +7,19 @@ import re
 import resource
 import socket
 import subprocess
-import time
 
 import pytest
-import requests
 
 from conftest import BINARY
+from harness.host_limits import LOG_EVERY_REQUEST, connect, counter, repeat_for, round_trip, soft_limit
 from harness.server_process import servers
 from harness.tools import eventually, scaled
-
-LOG_EVERY_REQUEST = "info,openraft=error,cairn_gateway_server::middleware=debug"
 
 
 @pytest.fixture
 def server(tmp_path):
     with servers(tmp_path, 3) as [server]:
         yield server
-
-
-def connect(server):
-    server.wait_until_ready()
-    s3 = server.service.client(read_timeout=20)
-    s3.create_bucket(Bucket="photos")
-    return s3
-
-
-def round_trip(s3):
-    content = os.urandom(100_000)
-    s3.put_object(Bucket="photos", Key="key", Body=content)
-    assert s3.get_object(Bucket="photos", Key="key")["Body"].read() == content
-
-
-def counter(server, name):
-    text = requests.get(f"http://127.0.0.1:{server.ports['metrics']}/metrics", timeout=20).text
-    return sum(map(int, re.findall(rf"^{name} (\d+)$", text, re.MULTILINE)))
-
-
-def repeat_for(seconds, action):
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
-        action()
-
-
-@contextlib.contextmanager
-def soft_limit(pid, kind, value):
-    before = resource.prlimit(pid, kind)
-    resource.prlimit(pid, kind, (value, before[1]))
-    try:
-        yield
-    finally:
-        resource.prlimit(pid, kind, before)
 
 
 def test_a_server_starts_serves_and_stops_with_a_full_log(server):

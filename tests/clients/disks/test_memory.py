@@ -15,8 +15,8 @@ import pytest
 from conftest import BINARY, free_port
 from harness.account import Console
 from harness.console_site import put_many
+from harness.server_flags import gateway, metric  # noqa: F401
 from harness.tools import eventually
-from s3.server.test_server_flags import gateway, metric  # noqa: F401
 
 SOAK = pathlib.Path(__file__).parents[3] / "scripts" / "soak-memory"
 LONG = "--seconds 45 --objects 10000"

@@ -4,20 +4,17 @@ import contextlib
 import os
 import re
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-
-from conftest import BINARY
-from harness.tools import eventually
-
-sys.path.append(str(Path(__file__).parents[3] / "scripts"))
 from benchmarks.common.launcher import CLIENT_ENVIRONMENT, KIB, MIB
 from benchmarks.common.signing import sign
 from benchmarks.common.slow_clients import BUCKET, Crowd, socket_backlogs
 from benchmarks.report.crowd import GATEWAY, Outcome, check_memory, check_stored_form, started
+
+from conftest import BINARY
+from harness.tools import eventually
 
 # Shorter than the server's timeouts, which would free a blocked request too.
 BLOCKED_SECONDS = 20

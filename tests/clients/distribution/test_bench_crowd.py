@@ -5,20 +5,16 @@
 import contextlib
 import os
 import socket
-import sys
-from pathlib import Path
 
 import pytest
-
-from conftest import BINARY
-from distribution.test_bench_scripts import ABOUT, PAGE, ROOT, render, saved  # noqa: F401
-from harness.tools import eventually
-
-sys.path.append(str(Path(__file__).parents[3] / "scripts"))
 from benchmarks.common.bystanders import Sample
 from benchmarks.common.launcher import Launcher
 from benchmarks.common.slow_clients import Crowd
 from benchmarks.report.crowd import Load, Outcome, Progress, Report, check_bystanders
+
+from conftest import BINARY
+from harness.bench_results import ABOUT, PAGE, ROOT, render, saved  # noqa: F401
+from harness.tools import eventually
 
 
 @contextlib.contextmanager

@@ -1,5 +1,7 @@
 """scripts/bench and scripts/bench-report: what they report and when they fail; not how fast anything is."""
 
+# ruff: noqa: F811
+
 import contextlib
 import json
 import os
@@ -11,13 +13,11 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
+from benchmarks.common import counts, launcher, rounds
+from benchmarks.report import pairs, results
 
 from conftest import BINARY
-
-ROOT = Path(__file__).parents[3]
-sys.path.append(str(ROOT / "scripts"))
-from benchmarks.common import counts, launcher, rounds  # noqa: E402
-from benchmarks.report import pairs, plan, results  # noqa: E402
+from harness.bench_results import ABOUT, PAGE, ROOT, finish, record, render, saved, write  # noqa: F401
 
 
 def read_runs(file):
@@ -26,10 +26,6 @@ def read_runs(file):
 
 def command(out, *arguments):
     return [ROOT / "scripts/bench", BINARY, *arguments, "--duration", "300ms", "--out", out]
-
-
-def finish(arguments):
-    return subprocess.run(arguments, capture_output=True, text=True, timeout=240, check=False)
 
 
 @pytest.mark.full
@@ -154,17 +150,6 @@ def test_counts_match_a_known_program_or_are_unknown(tmp_path, monkeypatch):
         program.stop()
 
 
-def record(label, cell, number, rate, cpu=1):
-    server = {"cpu_us_per_operation": 500, "cpu_seconds_per_gib": cpu, "resident_mib": 300}
-    origin = {"label": label, "case": cell.name(), "round": number, "seconds": 60, "server": server}
-    rates = {"operations_per_second": rate, "mib_per_second": rate, "p50_ms": 1, "p99_ms": 9, "round_trips": 2.5}
-    return cell._asdict() | origin | rates | {"disk_mib": 70, "accounted_mib": 200}
-
-
-def write(file, records):
-    file.write_text("".join(json.dumps(each) + "\n" for each in records))
-
-
 def paired(ratios):
     """The machine's speed doubles in every round."""
     return [
@@ -186,40 +171,6 @@ def paired(ratios):
 )
 def test_a_verdict_rests_on_pairs_and_ignores_drift(ratios, expected):
     assert expected in pairs.comparison(paired(ratios))
-
-
-ABOUT = dict.fromkeys(["date", "cairn", "peers", "machine", "duration"], "x") | {"working_set_mib": "128"}
-PAGE = "docs/reference/performance.md"
-
-
-@pytest.fixture
-def saved(tmp_path):
-    """Three rounds in which Cairn leads with three copies, and trails MinIO at 4+2."""
-    for directory in ("docs/pictures", "docs/reference"):
-        (tmp_path / directory).mkdir(parents=True)
-    for name, part in plan.parts(128).items():
-        records = []
-        for case, label in ((case, label) for stage in part.stages for case, labels in stage for label in labels):
-            rate, cpu = {"uncached": (200, 3), "minio3_coded": (400, 1), "floor": (900, 2)}.get(label, (100, 1))
-            if case == rounds.COUNTS:
-                figures = {"case": case, "fsyncs": 3, "device_reads": None, "sent_kib": 20, "written_kib": 40}
-                records.append(record(label, rounds.SMALL[0], 0, 0) | figures)
-            else:
-                records += [record(label, case, at, rate * factor, cpu) for at, factor in enumerate([3, 1, 0.5])]
-        write(tmp_path / f"{name}.jsonl", records)
-    write(tmp_path / "sustained.jsonl", [record("sustained", rounds.SMALL[0], 0, 50) | {"case": plan.SUSTAINED}] * 2)
-    seconds = {
-        server: [dict.fromkeys([results.DD, *results.JOBS], median * factor) for factor in (3, 1, 0.5)]
-        for median, server in enumerate([results.DD, *plan.ONE_PROCESS], 1)
-    }
-    (tmp_path / results.TIMES).write_text(json.dumps({"mib": 512, "files": 9, "seconds": seconds}))
-    (tmp_path / results.DESCRIPTION).write_text(json.dumps(ABOUT))
-    shutil.copy(ROOT / PAGE, tmp_path / PAGE)
-    return tmp_path
-
-
-def render(saved, *flags):
-    return finish([ROOT / "scripts/bench-report", "--out", saved, "--docs", saved / "docs", *flags])
 
 
 def bar_widths(saved):

@@ -1,8 +1,7 @@
 """Compose services with the image's environment and user, used from a second network namespace."""
 
-import contextlib
-import os
-import re
+# ruff: noqa: F811
+
 import socket
 from types import SimpleNamespace
 
@@ -10,41 +9,12 @@ import pytest
 import requests
 import yaml
 
-from conftest import Keys, Service
 from harness.account import Console
-from harness.container import ADDRESS, Container
+from harness.compose import MINIO, ROOT, VARIABLES, client, container, pytestmark, services_of, stores_an_object  # noqa: F401
+from harness.container import ADDRESS
 from harness.pages import TOP, blocks, section
 from harness.state_example import check_example, example
 from harness.tools import eventually
-
-pytestmark = pytest.mark.needs("curl", "ip", "nsenter", "unshare")
-
-MINIO = yaml.safe_load((TOP / "tests/clients/distribution/minio-compose.yaml").read_text())["services"]["minio"]
-ROOT = Keys(MINIO["environment"]["MINIO_ROOT_USER"], MINIO["environment"]["MINIO_ROOT_PASSWORD"])
-# The contents of a `.env` file.
-VARIABLES = {
-    "CAIRN_CLUSTER_SECRET": "the-secret-of-the-cluster-in-these-tests",
-    "CAIRN_ROOT_ACCESS_KEY": ROOT.access_key,
-    "CAIRN_ROOT_SECRET_KEY": ROOT.secret_key,
-    "APP_SECRET_KEY": "the-secret-key-of-app",
-}
-
-
-@pytest.fixture
-def container(tmp_path, monkeypatch):
-    monkeypatch.setenv("no_proxy", ADDRESS)
-    with contextlib.ExitStack() as stack:
-        yield Container(tmp_path, stack)
-
-
-def client(keys=ROOT, port=9000):
-    return Service(f"http://{ADDRESS}:{port}", port, keys, None).client()
-
-
-def stores_an_object(s3, bucket):
-    body = os.urandom(300_000)
-    s3.put_object(Bucket=bucket, Key="key", Body=body)
-    return s3.get_object(Bucket=bucket, Key="key")["Body"].read() == body
 
 
 def test_a_minio_service_runs_with_only_the_image_changed(container):
@@ -107,12 +77,6 @@ def test_the_documented_replacement_of_an_init_container_creates_its_buckets(con
     container.up(yaml.safe_load(after)["services"]["s3"])
     with container.outside():
         assert [bucket["Name"] for bucket in client().list_buckets()["Buckets"]] == ["backups", "uploads"]
-
-
-def services_of(compose):
-    """The services of a compose file, with `VARIABLES` substituted."""
-    text = re.sub(r"\$\{(\w+):[?-](.*?)\}", lambda match: VARIABLES.get(match[1], match[2]), compose)
-    return yaml.safe_load(text)["services"]
 
 
 def mount_state(container, service, text):

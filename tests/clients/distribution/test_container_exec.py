@@ -11,7 +11,7 @@ import shutil
 import pytest
 
 from conftest import Keys
-from distribution.test_container import client, container, pytestmark  # noqa: F401
+from harness.compose import client, container, pytestmark  # noqa: F401
 from harness.pages import section
 
 ASKS_FOR_KEYS = "CAIRN_ROOT_ACCESS_KEY and CAIRN_ROOT_SECRET_KEY are not set"

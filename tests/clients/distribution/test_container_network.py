@@ -13,7 +13,7 @@ import pytest
 import requests
 
 from conftest import Service
-from distribution.test_container import MINIO, ROOT, client, container, pytestmark, services_of, stores_an_object  # noqa: F401
+from harness.compose import MINIO, ROOT, client, container, pytestmark, services_of, stores_an_object  # noqa: F401
 from harness.container import ADDRESS
 from harness.pages import TOP
 from harness.tools import eventually, run

@@ -1,5 +1,7 @@
 """Start-ups that were written for MinIO's image, and the privileges that Cairn's image runs with."""
 
+# ruff: noqa: F811
+
 import json
 import os
 import pathlib
@@ -9,13 +11,11 @@ import pytest
 import yaml
 from botocore.exceptions import ClientError
 
-from distribution import test_container
-from distribution.test_container import ROOT, client, stores_an_object
+from harness.compose import ROOT, client, container, stores_an_object  # noqa: F401
 from harness.pages import TOP, section
 from harness.tools import run
 
 pytestmark = pytest.mark.needs("curl", "ip", "nsenter", "unshare")
-container = test_container.container
 
 STARTUPS = yaml.safe_load((TOP / "tests/clients/distribution/minio-startups.yaml").read_text())
 KEYS = {"MINIO_ROOT_USER": ROOT.access_key, "MINIO_ROOT_PASSWORD": ROOT.secret_key}

@@ -3,13 +3,16 @@
 import json
 import re
 import secrets
+from collections.abc import Callable
 
 import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
+import botocore.exceptions
 import requests
 from minio import MinioAdmin
 from minio.credentials import StaticProvider
+from minio.error import MinioAdminException
 
 from conftest import REGION, Keys, Process, Service, free_port
 from s3.access.test_iam import ACCOUNT, client_of, unique
@@ -110,3 +113,14 @@ class Console:
 
     def post(self, path, **form):
         return self.session.post(f"{self.home}/{path}", data={"csrf": self.csrf, **form}, allow_redirects=False)
+
+
+def is_allowed(call: Callable[..., object], *arguments: object) -> bool:
+    """False for AccessDenied; any other error is raised."""
+    try:
+        call(*arguments)
+    except (botocore.exceptions.ClientError, MinioAdminException, requests.HTTPError) as refusal:
+        if "AccessDenied" not in (refusal.response.text if isinstance(refusal, requests.HTTPError) else str(refusal)):
+            raise
+        return False
+    return True

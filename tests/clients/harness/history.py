@@ -5,6 +5,8 @@ import datetime
 import json
 import os
 import pty
+import re
+import shlex
 import subprocess
 import uuid
 
@@ -214,3 +216,8 @@ def cairn(site):
 @pytest.fixture
 def b(site):
     return Bucket.create(site.s3)
+
+
+def suggested(text: str, label: str) -> list[str]:
+    """The arguments of the command that the output suggests after this label."""
+    return shlex.split(re.search(f"^{label}: cairn (.*)$", text, re.MULTILINE)[1])

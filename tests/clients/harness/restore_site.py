@@ -6,10 +6,14 @@ import json
 import os
 import random
 import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
 
 import boto3
 import botocore.config
 import botocore.exceptions
+import pytest
 
 from conftest import BINARY, REGION, Keys, Process, Service
 from harness.ports import free_port
@@ -222,3 +226,16 @@ def inventory(s3, bucket, ids=True):
         "versioning": s3.get_bucket_versioning(Bucket=bucket).get("Status"),
         "lock": status_of(lock, Bucket=bucket) == 200 and lock(Bucket=bucket)["ObjectLockConfiguration"],
     }
+
+
+@pytest.fixture
+def sites(tmp_path: Path) -> Iterator[Callable[..., Site]]:
+    made = []
+
+    def make(*arguments: Any, **variables: str) -> Site:
+        made.append(Site(tmp_path / f"site{len(made)}", *arguments, **variables))
+        return made[-1]
+
+    yield make
+    for site in made:
+        site.kill()

@@ -5,6 +5,8 @@ import json
 import os
 import secrets
 import subprocess
+from collections.abc import Iterator
+from pathlib import Path
 
 from conftest import BINARY, Keys, Service
 from harness.pages import answers
@@ -81,3 +83,19 @@ def servers(directory, *disks):
     finally:
         for member in members:
             member.kill()
+
+
+def inject(server: Server, fault: str, *names: str) -> None:
+    with server.log.with_name("faults").open("a") as file:
+        file.write("".join(f"{fault} {name}\n" for name in names))
+
+
+@contextlib.contextmanager
+def gateway(directory: Path, seed: str) -> Iterator[Server]:
+    process = Server(directory / "gateway", 0)
+    process.role = "gateway"
+    process.arguments = [word for word in process.arguments if not word.startswith("--rpc")] + ["--join", seed]
+    try:
+        yield process
+    finally:
+        process.kill()

@@ -9,8 +9,7 @@ import pytest
 
 from harness.account import policy, statement
 from harness.effects import Caller
-from harness.history import b, cairn, service, site  # noqa: F401
-from history.test_rewind import suggested
+from harness.history import b, cairn, service, site, suggested  # noqa: F401
 
 
 @pytest.mark.parametrize("command", ["restore", pytest.param("rewind", marks=pytest.mark.full)])

@@ -5,20 +5,14 @@
 import datetime
 import os
 import re
-import shlex
 
 import pytest
 from dateutil.parser import isoparse
 
 from harness.expect import error
-from harness.history import CHUNKED, Bucket, b, cairn, service, site  # noqa: F401
+from harness.history import CHUNKED, Bucket, b, cairn, service, site, suggested  # noqa: F401
 
 HOUR = datetime.timedelta(hours=1)
-
-
-def suggested(text, label):
-    """The arguments of the command that the output suggests after this label."""
-    return shlex.split(re.search(f"^{label}: cairn (.*)$", text, re.MULTILINE)[1])
 
 
 @pytest.mark.parametrize("versioned", [False, True])

@@ -8,10 +8,10 @@ import time
 import pytest
 
 from harness.brokers import JetStream, Kafka, PostgreSql, TwoKafkaBrokers, kafka_partition
+from harness.mock_services import Handler, send_events, serving
 from harness.sites import Site
 from harness.tools import eventually
 from integrations.test_brokers import LOGIN, histories
-from integrations.test_service_outages import Handler, send_events, serving
 
 pytestmark = pytest.mark.full
 

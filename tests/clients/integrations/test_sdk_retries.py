@@ -19,7 +19,7 @@ from conftest import Process, Service, free_port
 from harness.pages import program
 from harness.server_process import servers
 from harness.tools import eventually, run, scaled
-from space.test_small_volumes import start, volume  # noqa: F401
+from harness.volumes import start, volume  # noqa: F401
 
 WRITER = pathlib.Path(__file__).with_name("sdk_writer.py")
 ENDLESS = 10**9

@@ -6,12 +6,9 @@ retry, and queued work stays queued. Afterwards everything works again without a
 
 import concurrent.futures
 import contextlib
-import http.server
 import json
 import shutil
 import socket
-import ssl
-import threading
 import time
 import traceback
 import types
@@ -23,13 +20,14 @@ import pytest
 from harness.brokers import JetStream, Kafka, Mosquitto, Nats, PostgreSql, RabbitMq, Redis
 from harness.expect import error
 from harness.load_balancer import HOST, LoadBalancer
+from harness.mock_services import Handler, send_events, serving
+from harness.oidc_keys import encode, jwk, sign
 from harness.pki import Authority
 from harness.sites import Site, replicate, rule, status, versioned_bucket
 from harness.tools import eventually, run
 from integrations.test_brokers import LOGIN, histories
 from integrations.test_kes import Kes
 from integrations.test_vault import POLICY, Vault, get, put, soon
-from s3.access.test_oidc_tokens import encode, jwk, sign
 from s3.access.test_sessions import web_identity
 
 pytestmark = [
@@ -42,47 +40,8 @@ pytestmark = [
 RECOVERY_TIMEOUT = 240
 
 
-class Handler(http.server.BaseHTTPRequestHandler):
-    """Responds with the status and the document that the server's `respond` returns for a path and a body."""
-
-    protocol_version = "HTTP/1.1"
-
-    def do_POST(self):
-        code, document = self.server.respond(self.path, self.rfile.read(int(self.headers.get("Content-Length", 0))))
-        body = json.dumps(document).encode()
-        self.send_response_only(code)
-        self.send_header("Content-Length", str(len(body)))
-        if code >= 300:
-            self.send_header("Connection", "close")
-        self.end_headers()
-        self.wfile.write(body)
-
-    do_GET = do_PUT = do_POST
-
-
 class KeepAliveKes(Kes):
     protocol_version = "HTTP/1.1"
-
-
-@contextlib.contextmanager
-def serving(handler, certificate=None, **attributes):
-    with http.server.ThreadingHTTPServer((HOST, 0), handler) as server:
-        vars(server).update(attributes)
-        if certificate:
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            context.load_cert_chain(certificate)
-            server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
-        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
-        try:
-            yield server
-        finally:
-            server.shutdown()
-
-
-def send_events(s3, bucket, arn):
-    s3.create_bucket(Bucket=bucket)
-    queue = {"QueueArn": f"arn:cairn:sqs::{arn}", "Events": ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]}
-    s3.put_bucket_notification_configuration(Bucket=bucket, NotificationConfiguration={"QueueConfigurations": [queue]})
 
 
 class Integration:

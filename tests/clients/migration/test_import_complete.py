@@ -12,6 +12,7 @@ import pytest
 
 from conftest import BINARY, Keys
 from harness import tools
+from harness.imports import of_bucket, refusal
 from migration.test_import import run, stores, versions  # noqa: F401
 from migration.test_import_quirks import element, proxy
 from migration.test_migration import mc, minio, new, take_over, webhook  # noqa: F401
@@ -21,10 +22,6 @@ from s3.encryption.test_secrets import store  # noqa: F401
 LOCK_HEADERS = ("x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date", "x-amz-object-lock-legal-hold")
 UNTIL = datetime.datetime.now(datetime.timezone.utc).replace(microsecond=0) + datetime.timedelta(days=1)
 LOCKS = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": UNTIL, "ObjectLockLegalHoldStatus": "ON"}
-
-
-def refusal(status, code):
-    return status, {}, element("Error", Code=code, Message="refused").encode()
 
 
 def locks(s3, bucket, key):
@@ -53,10 +50,6 @@ def fill_with_extras(s3, bucket):
 def extras(s3, bucket):
     heads = [s3.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED") for key in ("whole", "composite", "full")]
     return [[head.get(name) for name in ("StorageClass", "ChecksumSHA256", "ChecksumCRC32")] for head in heads]
-
-
-def of_bucket(told, bucket):
-    return [line.removeprefix(f"{bucket}: ") for line in told["not_copied"] if line.startswith(f"{bucket}: ")]
 
 
 @pytest.mark.parametrize("refused", [None, "retention", "legal-hold", "tagging"])

@@ -13,9 +13,9 @@ from botocore.exceptions import ClientError
 
 from conftest import BINARY, Keys
 from harness import tools
+from harness.imports import refusal
 from harness.pages import follow, section
 from migration.test_import import run, stores, tagging  # noqa: F401
-from migration.test_import_complete import refusal
 from migration.test_import_quirks import proxy
 from migration.test_migration import (  # noqa: F401
     allowed,

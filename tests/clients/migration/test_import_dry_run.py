@@ -3,49 +3,13 @@
 # An imported fixture is also a parameter.
 # ruff: noqa: F811
 
-import contextlib
-import json
 import os
-import threading
-import types
 
 import pytest
 
-from conftest import BINARY, Keys
-from harness.own_client import Proxy
-from harness.tools import run
+from conftest import Keys
+from harness.imports import import_from, plan_then_import
 from migration.test_import import stores  # noqa: F401
-
-
-@contextlib.contextmanager
-def read_only(service):
-    """Yields the service behind a proxy, and checks that it got nothing but reads."""
-    with Proxy(service.port) as proxy:
-        threading.Thread(target=proxy.serve_forever, args=[0.02], daemon=True).start()
-        try:
-            yield types.SimpleNamespace(url=proxy.url, keys=service.keys)
-        finally:
-            proxy.shutdown()
-    assert proxy.seen and {request.method for request in proxy.seen} <= {"GET", "HEAD"}
-
-
-def import_from(old, new, *arguments, kind="s3", ok=True):
-    variables = {"CAIRN_SOURCE_ACCESS_KEY": old.keys.access_key, "CAIRN_SOURCE_SECRET_KEY": old.keys.secret_key}
-    variables |= {"CAIRN_ROOT_ACCESS_KEY": new.keys.access_key, "CAIRN_ROOT_SECRET_KEY": new.keys.secret_key}
-    return run(
-        BINARY, "import", kind, old.url, *arguments, "--endpoint", new.url, env=os.environ | variables, ok=ok
-    ).stdout
-
-
-def plan_then_import(old, new, *arguments, **options):
-    """Returns the planned changes, after checking the dry run's totals against those of the import."""
-    with read_only(old) as source, read_only(new) as target:
-        plan = json.loads(import_from(source, target, *arguments, "--dry-run", "--json", **options))
-    done = json.loads(import_from(old, new, *arguments, "--json", **options))
-    assert (plan["dry_run"], done["dry_run"]) == (True, False)
-    totals = [name for name, value in done.items() if type(value) is int]
-    assert {name: plan[name] for name in totals} == {name: done[name] for name in totals}
-    return plan["planned"]
 
 
 def test_a_dry_run_predicts_a_first_and_a_repeated_import(stores):

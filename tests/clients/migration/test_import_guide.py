@@ -14,10 +14,10 @@ import pytest
 from botocore.exceptions import ClientError
 
 from conftest import BINARY, Process
+from harness.imports import create
 from harness.minio_server import running_minio
 from harness.pages import follow, running, section
 from harness.tools import eventually, make_file, run
-from migration.test_import_pause import create
 from migration.test_migration import OLD, new, variables  # noqa: F401
 from s3.encryption.test_secrets import store  # noqa: F401
 

@@ -20,6 +20,7 @@ import urllib.parse
 import pytest
 
 from conftest import BINARY
+from harness.imports import create
 from harness.mock_store import running_mock
 from harness.own_client import Proxy
 from harness.tools import run
@@ -29,12 +30,6 @@ from s3.encryption.test_secrets import store  # noqa: F401
 LAST_RUN = ["--delete", "--overwrite", "--yes"]
 CONNECTIONS = 8
 both_kinds = pytest.mark.parametrize("bucket", ["plain", "versioned"])
-
-
-def create(s3, bucket):
-    s3.create_bucket(Bucket=bucket)
-    if bucket == "versioned":
-        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
 
 
 @contextlib.contextmanager

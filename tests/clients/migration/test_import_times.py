@@ -16,10 +16,9 @@ from botocore.exceptions import ClientError
 
 from conftest import Keys
 from harness import tools
+from harness.imports import import_from, of_bucket
 from harness.sites import put_in_parts, versioned_bucket
 from migration.test_import import PART, run, stores  # noqa: F401
-from migration.test_import_complete import of_bucket
-from migration.test_import_dry_run import import_from
 from migration.test_import_quirks import proxy
 from migration.test_migration import minio, webhook  # noqa: F401
 from s3.access.test_iam import client_of, document

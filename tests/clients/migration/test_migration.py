@@ -16,7 +16,7 @@ from conftest import BINARY, Keys
 from harness.garage_server import running_garage
 from harness.minio_server import running_minio
 from harness.pages import answers, follow, program, section
-from migration.test_import_dry_run import plan_then_import
+from harness.imports import plan_then_import
 from s3.encryption.test_secrets import store
 from harness.tools import eventually, run
 

@@ -1,5 +1,7 @@
 """Small volumes with default settings: the reserve, pressure, an ineffective `fallocate`, and endless overwrites."""
 
+# ruff: noqa: F811
+
 import hashlib
 import json
 import os
@@ -14,9 +16,9 @@ from harness import ignore_fallocate
 from harness.server_process import servers
 from harness.slow_transfers import begin_upload
 from harness.tools import eventually, run
+from harness.volumes import MIB, launch, leave_free, start, volume  # noqa: F401
 from s3.programs.test_rclone import environment, mount  # noqa: F401
 
-MIB = 1 << 20
 WITHOUT_FALLOCATE = (sys.executable, ignore_fallocate.__file__, BINARY)
 # How many times the volume's size is written over one key. Each time takes about a minute.
 OVERWRITE_MULTIPLE = int(os.environ.get("CAIRN_OVERWRITE_MULTIPLE", "20"))
@@ -26,47 +28,9 @@ SAVE_MIB = 32
 
 
 @pytest.fixture
-def volume(tmp_path):
-    mounted = []
-
-    def create(size_mib):
-        path = tmp_path / f"volume{len(mounted)}"
-        path.mkdir()
-        if run("mount", "-t", "tmpfs", "-o", f"size={size_mib}M", "tmpfs", path, ok=None).returncode:
-            pytest.skip("a tmpfs cannot be mounted here")
-        mounted.append(path)
-        return path
-
-    yield create
-    for path in mounted:
-        run("umount", "--lazy", path)
-
-
-@pytest.fixture
 def server(tmp_path):
     with servers(tmp_path, 0) as [member]:
         yield member
-
-
-def launch(server, disk, *flags, program=(BINARY,)):
-    server.wrapper = ["env", "-u", "CAIRN_RESERVE", "-u", "CAIRN_METADATA_GROUPS"]
-    server.arguments += [disk / "data", *flags]
-    server.start(program)
-
-
-def start(server, disk, *flags, **options):
-    """Starts the server on this volume, creates a bucket, and returns a client."""
-    launch(server, disk, *flags, **options)
-    server.wait_until_ready()
-    s3 = server.service.client()
-    s3.create_bucket(Bucket="bucket")
-    return s3
-
-
-def leave_free(disk, free_mib):
-    """Fills the volume. Below its reserve, the server regains up to a quarter of that from a preallocated log."""
-    with (disk / "filler").open("wb") as filler:
-        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(disk).free - free_mib * MIB)
 
 
 def assert_writable(s3):
@@ -196,7 +160,7 @@ def test_overwrites_with_the_aws_cli_never_fail(service, s3, bucket, tmp_path):
 @pytest.mark.full
 @pytest.mark.slow
 @pytest.mark.timeout(OVERWRITE_TIMEOUT_SECONDS)
-def test_overwrites_through_a_mount_never_fail(s3, bucket, mount, tmp_path):  # noqa: F811
+def test_overwrites_through_a_mount_never_fail(s3, bucket, mount, tmp_path):
     def is_uploaded(etag):
         # The mount uploads in the background and repeats a failed upload, which only its log reveals.
         assert not [line for line in log if " ERROR " in line]

@@ -10,9 +10,9 @@ import pytest
 from botocore.exceptions import ClientError
 
 from conftest import Keys, Service
-from disks.test_metadata_directory import ROOT, mount, new_node, reports  # noqa: F401
 from harness.account import Console
 from harness.history import Bucket, Cairn
+from harness.metadata_nodes import ROOT, mount, new_node, reports  # noqa: F401
 from harness.tools import eventually
 
 KIB, MIB = 1 << 10, 1 << 20

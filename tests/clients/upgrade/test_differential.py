@@ -13,13 +13,13 @@ import pytest
 
 from conftest import BINARY
 from harness import differential_requests as corpus
+from harness.admin_api import fields
 from harness.pages import TOP
 from harness.ports import free_port
+from harness.releases import PREVIOUS_RELEASE
 from harness.server_process import ROOT, Server
 from harness.tools import run
 from harness.wire import HOST, Request, send
-from test_openapi import fields
-from upgrade.test_rolling_upgrade import PREVIOUS_RELEASE
 
 pytestmark = pytest.mark.full
 

@@ -9,16 +9,15 @@ import types
 
 import pytest
 
-from cluster.test_supervisor import gateway
 from harness import data_fixture
+from harness.admin_api import PUBLIC_KEY, Api
 from harness.history import CHUNKED, MIB, Bucket, Cairn, new_name
 from harness.pages import TOP
-from harness.server_process import ROOT, servers
+from harness.server_flags import metric
+from harness.server_process import ROOT, gateway, servers
 from harness.sites import replicate, rule, status
 from harness.slow_transfers import begin_upload, slow_download, slow_upload
 from harness.tools import eventually, run
-from s3.server.test_server_flags import metric
-from test_openapi import PUBLIC_KEY, Api
 
 NOW = ("gc", "run", "--now")
 

@@ -4,10 +4,9 @@ import pytest
 
 from harness.pages import TOP
 from harness.readme_examples import CLIENTS, run_example
+from harness.releases import PREVIOUS_RELEASE
 from harness.server_process import servers
 from harness.tools import run
-
-PREVIOUS_RELEASE = "ca6c5ad4"
 
 
 @pytest.mark.full

@@ -7,13 +7,12 @@ import re
 import socket
 import types
 
-import botocore.exceptions
 import pytest
 import requests
 from minio.error import MinioAdminException
 
 from conftest import Keys
-from harness.account import SECRET, Account, Console, arn, policy, statement
+from harness.account import SECRET, Account, Console, arn, is_allowed, policy, statement
 from harness.expect import error
 from harness.tools import eventually
 from s3.access.test_iam import unique
@@ -21,17 +20,6 @@ from s3.access.test_sessions import client, trust
 
 TEXT = policy(statement("Allow", "s3:GetObject"))
 OTHER_TEXT = policy(statement("Allow", "s3:PutObject"))
-
-
-def is_allowed(call, *arguments):
-    """False for AccessDenied; any other error is raised."""
-    try:
-        call(*arguments)
-    except (botocore.exceptions.ClientError, MinioAdminException, requests.HTTPError) as refusal:
-        if "AccessDenied" not in (refusal.response.text if isinstance(refusal, requests.HTTPError) else str(refusal)):
-            raise
-        return False
-    return True
 
 
 def minio_policy(c, name):

@@ -11,27 +11,11 @@ from minio.credentials import StaticProvider
 from minio.error import MinioAdminException
 
 from conftest import BINARY, Keys, Service
+from harness.clean_shell import copy_with_default_rclone, paste
 from harness.expect import error
 from harness.pki import SecureServer
 from harness.tools import before_expiry, eventually, run
 from s3.access.test_iam import client_of, unique
-
-
-def paste(commands, home):
-    """Runs commands in a shell that has no settings, and returns their output."""
-    environment = {"PATH": os.environ["PATH"], "HOME": str(home), "AWS_EC2_METADATA_DISABLED": "true"}
-    return run("sh", "-ec", commands, env=environment).stdout
-
-
-def copy_with_default_rclone(url, keys, bucket, home):
-    (home / "copied.txt").write_text("copied")
-    commands = f"""
-        rclone config create plain s3 provider=Other endpoint={url} \
-            access_key_id={keys.access_key} secret_access_key={keys.secret_key} >/dev/null
-        rclone copy ~/copied.txt plain:{bucket}
-        rclone cat plain:{bucket}/copied.txt
-    """
-    assert paste(commands, home) == "copied"
 
 
 def settings(output):

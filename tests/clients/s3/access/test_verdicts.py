@@ -14,7 +14,7 @@ import pytest
 from minio.error import MinioAdminException
 
 from conftest import WEBSITES
-from harness.account import Account, Console, arn, policy, statement
+from harness.account import Account, Console, arn, is_allowed, policy, statement
 from harness.effects import (
     PAST_READS,
     PUBLICATIONS,
@@ -29,7 +29,6 @@ from harness.effects import (
     Way,
     snapshot,
 )
-from s3.access.test_account_rights import is_allowed
 from s3.access.test_iam import unique
 from s3.access.test_sessions import trust
 

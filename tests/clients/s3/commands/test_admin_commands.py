@@ -13,11 +13,11 @@ import pytest
 from dateutil.parser import isoparse
 
 from conftest import BINARY, Keys, Process, Service, free_port
+from harness.admin_api import admin
 from harness.expect import error
 from harness.own_client import Proxy
 from harness.tools import eventually, run
 from s3.encryption.test_secrets import Store, store  # noqa: F401
-from s3.server.test_faults import admin
 
 
 @pytest.fixture(scope="module")

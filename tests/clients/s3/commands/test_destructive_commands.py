@@ -1,47 +1,16 @@
 """Commands that delete check first, ask on a terminal, and print an undo that works."""
 
+# ruff: noqa: F811
+
 import datetime
 import json
-import shlex
 
 import pytest
 
-from conftest import Service
+from harness.destructive_commands import b, cairn, deny, fill, printed_undo, service  # noqa: F401
 from harness.history import Bucket, Cairn, new_name, read_tree, write_tree
 from harness.tools import put_keys
 from migration.test_import import stores  # noqa: F401
-
-
-@pytest.fixture
-def service(cluster, user):
-    return Service(cluster.server.url, cluster.server.port, user, cluster)
-
-
-@pytest.fixture
-def cairn(service, tmp_path_factory):
-    cairn, home = Cairn(service.url, service.keys), str(tmp_path_factory.mktemp("home"))
-    cairn.env |= {"XDG_STATE_HOME": home, "XDG_CONFIG_HOME": home}
-    return cairn
-
-
-@pytest.fixture
-def b(s3):
-    return Bucket.create(s3)
-
-
-def fill(bucket, *keys):
-    return bucket.fill({key: key.encode() for key in keys})
-
-
-def deny(bucket, action, path=""):
-    statement = {"Effect": "Deny", "Principal": "*", "Action": action, "Resource": f"arn:aws:s3:::{bucket}{path}"}
-    bucket.s3.put_bucket_policy(Bucket=bucket.name, Policy=json.dumps({"Statement": [statement]}))
-
-
-def printed_undo(done):
-    lines = [line for line in done.stderr.splitlines() if line.startswith("To ")]
-    assert len(lines) == 1, f"no undo is printed: {done.stderr}"
-    return shlex.split(lines[0].split(": cairn ")[1])
 
 
 def test_a_terminal_is_asked_with_totals_before_the_first_change(cairn, b, tmp_path):
@@ -230,7 +199,7 @@ def test_removing_an_identity_asks(cluster, tmp_path):
 
 
 @pytest.mark.full
-def test_an_import_that_deletes_and_a_forced_removal_ask(stores):  # noqa: F811
+def test_an_import_that_deletes_and_a_forced_removal_ask(stores):
     old, new = stores
     source = Bucket.create(old.service.client())
     target, root = Bucket(new.service.client(), source.name), Cairn(new.service.url, new.root)

@@ -7,10 +7,10 @@ import threading
 
 import pytest
 
+from harness.destructive_commands import b, cairn, deny, fill, service  # noqa: F401
 from harness.history import Bucket, Cairn, new_name, write_tree
 from harness.own_client import Proxy
 from harness.tools import put_keys
-from s3.commands.test_destructive_commands import b, cairn, deny, fill, service  # noqa: F401
 
 
 @pytest.fixture

@@ -8,10 +8,9 @@ import subprocess
 import pytest
 
 from conftest import BINARY
-from harness.history import Bucket
+from harness.destructive_commands import b, cairn, fill, printed_undo, service  # noqa: F401
+from harness.history import Bucket, suggested
 from harness.own_client import proxy  # noqa: F401
-from history.test_rewind import suggested
-from s3.commands.test_destructive_commands import b, cairn, fill, printed_undo, service  # noqa: F401
 
 pytestmark = pytest.mark.full
 

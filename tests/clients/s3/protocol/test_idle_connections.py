@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from conftest import BINARY
-from disks.test_host_limits import counter, soft_limit
+from harness.host_limits import counter, soft_limit
 from harness.ports import free_port
 from harness.server_process import VARIABLES, Server, servers
 from harness.tools import eventually, run, wait_for_log

@@ -14,6 +14,7 @@ import pytest
 import requests
 
 from conftest import BINARY, REGION, Cluster, Keys, Service
+from harness.admin_api import admin
 from harness.pki import SecureServer
 from harness.tools import eventually, make_file, run
 
@@ -42,16 +43,6 @@ def s3(root):
 def cairn(service, *words, ok=True):
     keys = {"CAIRN_ROOT_ACCESS_KEY": service.keys.access_key, "CAIRN_ROOT_SECRET_KEY": service.keys.secret_key}
     return run(BINARY, *words, "--endpoint", service.url, env=os.environ | keys, ok=ok)
-
-
-def admin(url, keys, route, rule=None):
-    method, path = route.split(" ")
-    body = b"" if rule is None else json.dumps(rule).encode()
-    request = botocore.awsrequest.AWSRequest(method, f"{url}/_cairn/admin/v1/{path}", data=body)
-    if keys:
-        credentials = botocore.credentials.Credentials(keys.access_key, keys.secret_key)
-        botocore.auth.S3SigV4Auth(credentials, "s3", REGION).add_auth(request)
-    return requests.request(method, request.url, data=body, headers=dict(request.headers), timeout=60)
 
 
 def add(service, **rule):

@@ -17,7 +17,7 @@ from conftest import Process, free_port
 from harness.expect import error
 from harness.pages import DOCS, TOP, answers, blocks, program, running, section
 from s3.encryption.test_secrets import store
-from s3.server.test_server_flags import internal_certificate_flags
+from harness.server_flags import internal_certificate_flags
 from harness.tools import eventually, run
 
 ALERTS = TOP / "docker/alerts.yml"

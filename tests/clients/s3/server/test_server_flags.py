@@ -4,7 +4,6 @@
 
 import contextlib
 import os
-import re
 import socket
 import time
 from urllib.parse import parse_qs, urlparse
@@ -12,38 +11,13 @@ from urllib.parse import parse_qs, urlparse
 import oidc_provider_mock
 import pytest
 import requests
-from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from conftest import BINARY, Process, Service, free_port
+from conftest import BINARY, Process, free_port
 from harness.expect import error
-from harness.pki import Authority, subject
-from harness.saved import save
+from harness.server_flags import gateway, internal_certificate_flags, metric  # noqa: F401
 from harness.tools import eventually, run
 from integrations.test_ldap import BASE, directory  # noqa: F401
 from s3.encryption.test_secrets import store  # noqa: F401
-
-
-@pytest.fixture
-def gateway(cluster, user, tmp_path):
-    """Starts another gateway with these flags, for the user of the tests."""
-    started = []
-
-    def start(*flags, **variables):
-        port = free_port()
-        arguments = ["gateway", "--listen", f"127.0.0.1:{port}", "--join", f"127.0.0.1:{cluster.rpc}", *flags]
-        started.append(Process(arguments, cluster.environment | variables, port, tmp_path / f"{port}.log"))
-        return Service(started[-1].url, port, user, cluster)
-
-    yield start
-    for process in started:
-        process.kill()
-
-
-def metric(port, name):
-    text = requests.get(f"http://127.0.0.1:{port}/metrics", timeout=10).text
-    return sum(float(value) for value in re.findall(rf"^{name}\S* (\S+)$", text, re.MULTILINE))
 
 
 def test_domain_puts_buckets_in_the_host(gateway, s3, bucket):
@@ -127,19 +101,6 @@ def test_the_read_cache_gets_leases_only_where_they_are_on(store, switch):
         return metric(port, "cairn_read_cache_hits_total")
 
     assert eventually(hits) if switch == "on" else hits() == 0
-
-
-def internal_certificate_flags(tmp_path):
-    authority, key = Authority(tmp_path), ec.generate_private_key(ec.SECP256R1())
-    usage = x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH, x509.ExtendedKeyUsageOID.CLIENT_AUTH])
-    name = x509.SubjectAlternativeName([x509.DNSName("cairn.internal")])
-    certificate = authority.sign(subject("node"), key, 86_400, usage, name)
-    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    return [
-        *("--rpc-ca", save(tmp_path / "ca", authority.file.read_text(), "bom")),
-        *("--rpc-certificate", save(tmp_path / "certificate", certificate.decode(), "utf-16le")),
-        *("--rpc-key", save(tmp_path / "key", private.decode(), "blanks")),
-    ]
 
 
 def test_the_internal_network_uses_the_operators_certificates(store, tmp_path):

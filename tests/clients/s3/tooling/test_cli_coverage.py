@@ -44,6 +44,11 @@ def walk(command=()):
             yield from walk((*command, name))
 
 
+def module_name(path):
+    """The name by which the client tests would import this file."""
+    return ".".join(path.relative_to(TESTS).with_suffix("").parts).removeprefix("clients.")
+
+
 def python_lines(node):
     """The literal words of each call, list and tuple in a syntax tree; `?` stands for any other value."""
     if isinstance(node, ast.Call):
@@ -116,8 +121,10 @@ def untested(tree, units):
 
 @pytest.mark.full
 def test_every_command_and_flag_is_run_by_a_test():
-    python = {path.stem: path.read_text() for path in TESTS.rglob("*.py") if path.stem != __name__}
-    helpers = {name: source for name, source in python.items() if name.startswith("test_")}
+    python = {module_name(path): path.read_text() for path in TESTS.rglob("*.py")}
+    del python[__name__]
+    helpers = {name: source for name, source in python.items() if ".test_" in name}
+    assert helpers, f"no client tests are in {TESTS}"
     units = [unit for source in python.values() for unit in python_units(source, helpers)]
     units += [unit for path in TESTS.rglob("*.rs") for unit in rust_units(path.read_text())]
     tree = list(walk())

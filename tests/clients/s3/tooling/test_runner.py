@@ -3,14 +3,12 @@
 import os
 import re
 import runpy
-import sys
 
 import pytest
 
 from harness.pages import TOP
 from harness.tools import run
 
-sys.path.append(str(TOP / "scripts"))
 RUNNER = runpy.run_path(str(TOP / "scripts/test"))
 Results = RUNNER["Results"]
 CLIENT_TESTS = sorted((TOP / "tests/clients").rglob("test_*.py"))
