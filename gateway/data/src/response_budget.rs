@@ -87,6 +87,7 @@ impl Limit {
     }
 }
 
+/// The memory budget for responses. See the [table of budgets](cairn_storage_base::memory#budgets).
 pub(crate) struct ResponseBudget {
     /// The memory of reads and short frames.
     shared: Limit,

@@ -37,6 +37,7 @@ impl Drop for OpenConnection {
 }
 
 /// One HTTP/1.1 connection's share of the memory.
+/// See the [table of budgets](cairn_storage_base::memory#budgets).
 pub(super) struct ReadShare(Charge);
 
 impl ReadShare {

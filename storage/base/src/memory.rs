@@ -2,6 +2,31 @@
 //!
 //! The budget is global, like the resident size that it bounds. A server installs it before it creates any pool.
 //! Without one, as in tests and offline commands, each part has a fixed default.
+//!
+//! # Budgets
+//!
+//! `ProcessMemoryBudget` divides `--memory` into parts, and the budgets below enforce them. A size is either a part's
+//! limit, or *scaled*: the constant shown, and proportionally less in a process with under 2 GiB. Scaled budgets count
+//! as the part `Queues`, if they are metered. Waits for a client's or a peer's request have a timeout.
+//!
+//! | Budget (crate) | Bounds | Size | When exhausted |
+//! | --- | --- | --- | --- |
+//! | `ProcessMemoryBudget` (base) | Resident size | `--memory`, or by host | Caches shrink, then uploads wait |
+//! | `UploadBufferBudget` (data) | Incoming chunks | `Uploads`, plus cache loans | Chunks end early; wait; `SlowDown` |
+//! | `ResponseBudget` (data) | Unsent response data | `Responses` | Less read-ahead; wait; `SlowDown` |
+//! | `DocumentBudget` (core) | XML and JSON bodies | 64 MiB scaled; 16 MiB a user | Wait; `SlowDown` |
+//! | `AccessLogBudget` (core) | Undelivered access logs | 32 MiB scaled | The line is dropped and counted |
+//! | `PeerChunkBudget` (net) | Chunks to and from peers | `PeerChunks` | Slow peers yield; wait; busy |
+//! | `RpcLaneBudget` (net) | RPC bodies of one kind | A constant per kind, scaled | Wait; busy |
+//! | `PipelinedAppendBudget` (raft) | Pipelined appends | 32 MiB scaled, each way | Sent later, or again |
+//! | `NodeRepairBudget` (repair) | A node's repair transfers | 256 MiB scaled | Repair waits |
+//! | `RepairTaskBudget` (repair) | One task's transfers | Up to half the node's, by latency | The task waits |
+//! | `DatabaseCacheBudget` (node) | RocksDB's blocks, memtables | `BlockCache`, `WriteBuffers` | Eviction; flush |
+//!
+//! Three types are building blocks: `IncrementalBudget` charges a body as it arrives, `ResponseShareBudget` is one
+//! division of `ResponseBudget`, and `ReadBufferShare` is a connection's share of `Connections`, which shortens its
+//! reads as connections multiply. Other limits, such as those of snapshot frames, zip listings and queues, are plain
+//! semaphores or counters, sized with [`scaled`].
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -92,7 +117,7 @@ impl Part {
     }
 }
 
-/// A resident size and its division into parts, in bytes.
+/// A resident size and its division into parts, in bytes. See the [table of budgets](self#budgets).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Budget {
     pub total: usize,

@@ -17,6 +17,7 @@ const POOL_BYTES: usize = 256 << 20;
 const TARGET_LATENCY: Duration = Duration::from_secs(3);
 
 /// The memory that the windows of a node share.
+/// See the [table of budgets](cairn_storage_base::memory#budgets).
 pub struct Pool {
     bytes: Arc<Semaphore>,
     capacity: usize,
@@ -29,6 +30,7 @@ impl Pool {
     }
 }
 
+/// One task's share of the node's budget. See the [table of budgets](cairn_storage_base::memory#budgets).
 pub struct Window<'a> {
     pool: &'a Pool,
     bytes: Mutex<WindowBytes>,

@@ -36,6 +36,7 @@ const UNITS: usize = 64 << 10;
 const UNITS_PER_USER: usize = UNITS / 4;
 
 /// The memory budget for documents (XML and JSON request bodies).
+/// See the [table of budgets](cairn_storage_base::memory#budgets).
 pub struct Documents(Arc<ClaimPool<UserId>>);
 
 impl Default for Documents {

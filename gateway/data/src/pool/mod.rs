@@ -38,6 +38,7 @@ const MIN_HEADROOM: usize = 6 * BLOCK;
 /// How often an upload checks whether a process near its budget can afford another block.
 const PRESSURE_POLL: Duration = Duration::from_millis(10);
 
+/// The memory budget for incoming chunks. See the [table of budgets](cairn_storage_base::memory#budgets).
 pub(crate) struct Pool {
     /// The pool's free capacity, as one permit per byte.
     permits: Arc<Permits>,

@@ -40,6 +40,7 @@ const SLOW_SENDER_BYTES: usize = 128 << 20;
 /// The address from which a chunk arrives, if known.
 pub(super) type Sender = Option<IpAddr>;
 
+/// The memory budget for peers' chunks. See the [table of budgets](cairn_storage_base::memory#budgets).
 pub(super) struct ChunkMemory {
     units: usize,
     units_per_disk: usize,

@@ -40,6 +40,7 @@ impl SpareSlots {
     }
 }
 
+/// The slots and memory of one kind of request. See the [table of budgets](cairn_storage_base::memory#budgets).
 pub(super) struct Lane {
     places: Semaphore,
     memory: Arc<ClaimPool>,

@@ -9,6 +9,7 @@ use rocksdb::{Cache, LruCacheOptions, WriteBufferManager};
 const MIN_SHARD_BYTES: usize = 16 << 20;
 const MAX_SHARDS: usize = 64;
 
+/// The memory budget for RocksDB. See the [table of budgets](cairn_storage_base::memory#budgets).
 pub(super) struct DatabaseCache {
     pub(super) blocks: Cache,
     pub(super) write_buffers: WriteBufferManager,

@@ -14,6 +14,7 @@ use cairn_storage_base::types::{BucketId, UserId};
 const MAX_LEN: usize = 32 << 20;
 
 /// Counts the bytes of access log lines that are buffered or being delivered.
+/// See the [table of budgets](cairn_storage_base::memory#budgets).
 #[derive(Default)]
 pub(super) struct Budget {
     total: usize,

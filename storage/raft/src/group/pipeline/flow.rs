@@ -17,6 +17,7 @@ const BUDGET_UNIT: usize = 64 << 10;
 
 /// Limits the pipelined appends between a process and all others, in one direction. Other appends need no budget, so a
 /// stalled follower stops no replication but its own.
+/// See the [table of budgets](cairn_storage_base::memory#budgets).
 #[derive(Clone)]
 pub(crate) struct Budget(pub(super) Arc<Semaphore>);
 
