@@ -6,6 +6,7 @@ pub mod backoff;
 pub mod ballast;
 pub mod buffer;
 pub mod claims;
+pub mod database_error;
 pub mod descriptors;
 pub mod direct;
 pub mod disk_share;

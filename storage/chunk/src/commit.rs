@@ -116,7 +116,7 @@ fn commit(shared: &Shared, pending: &mut Vec<Op>, candidates: &mut HashSet<Chunk
     }
     let frees = batch.frees;
     if let Err(error) = result.and_then(|()| batch.write()) {
-        shared.fail_index("failed to update the chunk index", &error);
+        shared.fail_index("failed to update the chunk index", error.database_error_kind(), &error);
         let error = DiskError::from(error);
         held.into_iter().for_each(|held| held.refuse(&error));
         return;

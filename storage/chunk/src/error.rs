@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use cairn_storage_api::client::DiskError;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 
 /// An error that affects a whole chunk store.
 #[derive(Debug, thiserror::Error)]
@@ -29,6 +30,14 @@ pub enum ChunkError {
 }
 
 impl ChunkError {
+    /// Returns the kind of the RocksDB error that caused this one.
+    pub fn database_error_kind(&self) -> DatabaseErrorKind {
+        match self {
+            Self::Index(status) => DatabaseErrorKind::from_status(status),
+            _ => DatabaseErrorKind::Other,
+        }
+    }
+
     /// Returns a function that adds the context `what` to an I/O error.
     pub(crate) fn io(what: impl Into<String>) -> impl FnOnce(io::Error) -> Self {
         let what = what.into();

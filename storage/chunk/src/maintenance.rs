@@ -45,7 +45,7 @@ pub fn run(shared: &Shared, mut untested: Option<PathBuf>) {
             untested.take_if(|root| shared.room.above_reserve() > 0 && test_holes(shared, root));
             next_check = check_segments(shared, next_check, CHECKS);
             if let Err(error) = note_checkpoint(shared, &mut checkpoint) {
-                shared.fail_index("failed to checkpoint the chunk index", &error);
+                shared.fail_index("failed to checkpoint the chunk index", error.database_error_kind(), &error);
             }
         }
     };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cairn_storage_api::client::DiskError;
 use cairn_storage_base::ballast;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::runtime::Condvar;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use parking_lot::Mutex;
@@ -67,16 +68,16 @@ impl Shared {
     /// Permanently marks the disk as failed, so that it rejects all writes. Nothing is retried, because the kernel may
     /// drop the pages of a failed fsync and then report success for the next one.
     pub fn fail(&self, what: &str, error: &dyn std::fmt::Display) {
-        self.record_failure(what, error, false);
+        self.record_failure(what, error, None);
     }
 
     /// Like [`Self::fail`], for an error of the index, which may be on another device than the segments.
-    pub fn fail_index(&self, what: &str, error: &dyn std::fmt::Display) {
-        self.record_failure(what, error, true);
+    pub fn fail_index(&self, what: &str, kind: DatabaseErrorKind, error: &dyn std::fmt::Display) {
+        self.record_failure(what, error, Some(kind));
     }
 
-    fn record_failure(&self, what: &str, error: &dyn std::fmt::Display, is_of_index: bool) {
-        if self.failure.set(Failure { why: format!("{what}: {error}"), is_of_index }).is_ok() {
+    fn record_failure(&self, what: &str, error: &dyn std::fmt::Display, index_error: Option<DatabaseErrorKind>) {
+        if self.failure.set(Failure { why: format!("{what}: {error}"), index_error }).is_ok() {
             tracing::error!(disk = %self.options.label, what, %error, "the disk failed; it takes no more writes");
             self.metrics.failed.set(1.0);
             self.failed.cancel();
@@ -111,7 +112,11 @@ impl Shared {
     }
 
     pub fn has_index_failed(&self) -> bool {
-        self.failure.get().is_some_and(|failure| failure.is_of_index)
+        self.index_error_kind().is_some()
+    }
+
+    pub fn index_error_kind(&self) -> Option<DatabaseErrorKind> {
+        self.failure.get()?.index_error
     }
 
     /// Returns an error if the disk has failed: `Full` if it ran out of space, otherwise `Unavailable`.
@@ -130,7 +135,8 @@ impl Shared {
 
 struct Failure {
     why: String,
-    is_of_index: bool,
+    /// The kind of the error, if it is one of the index.
+    index_error: Option<DatabaseErrorKind>,
 }
 
 /// The disk's free space: refreshed periodically from the file system, and counted down in between.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_storage_api::client::{DiskError, DiskService};
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::disk_share::{DiskShare, Io, Priority};
 use cairn_storage_base::runtime::{self, Thread};
 use cairn_storage_base::supervisor::{StopDisk, Task, tasks};
@@ -354,11 +355,16 @@ impl ChunkStore {
         self.shared.has_index_failed()
     }
 
+    /// Returns the kind of the index's error, if the [failure](Self::failure) is that of the index.
+    pub fn index_error_kind(&self) -> Option<DatabaseErrorKind> {
+        self.shared.index_error_kind()
+    }
+
     /// Marks the store as failed if a lookup has found the index corrupt. Only a rebuild from the segments repairs the
     /// index.
     pub fn check_index(&self) {
-        if let Some(damage) = self.shared.index.damage() {
-            self.shared.fail_index("the chunk index is damaged", &damage);
+        if let Some((kind, message)) = self.shared.index.damage() {
+            self.shared.fail_index("the chunk index is damaged", *kind, message);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Errors between the state machine and its database. None of them is caused by a client.
 
 use cairn_storage_api::meta::StoreError;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 
 /// A failure of the state machine itself. The replica must stop applying entries, because its state is either
 /// untrustworthy or unwritable.
@@ -37,7 +38,8 @@ impl MetaError {
     /// Whether a block or blob failed its checksum, or its file is gone.
     pub(crate) fn is_damage(&self) -> bool {
         let Self::Database(error) = self else { return false };
-        error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file or directory")
+        let kind = DatabaseErrorKind::from_status(error);
+        kind.is_damage() || matches!(kind, DatabaseErrorKind::UnopenedFile | DatabaseErrorKind::MissingPath)
     }
 
     /// Returns the error that ends a cancelled read. It never leaves this crate.

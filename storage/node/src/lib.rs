@@ -488,7 +488,7 @@ async fn start_all_replicas(inner: &Inner, disks: Vec<Arc<LocalDisk>>, forming: 
     let started = join_all(disks.into_iter().map(|disk| async move {
         match supervise::start_replicas(inner, &disk, forming).await {
             Ok(()) => Some(disk),
-            Err(why) => {
+            Err(disk::ClassifiedFailure { failure: why, .. }) => {
                 tracing::error!(disk = %disk.id(), %why, "a disk cannot be used");
                 inner.set_absent(disk.path().to_owned(), why);
                 inner.replicas.remove_disk(disk.id()).await;

@@ -17,6 +17,7 @@
 
 mod apply_gate;
 mod consensus;
+mod deprecated;
 mod disk_db;
 mod entry_limit;
 mod entry_window;
@@ -43,7 +44,9 @@ mod transfer;
 
 pub use consensus::Applied;
 pub use consensus::codec::{FormatError, ReplicaRecord};
-pub use disk_db::damage::{Patch, is_corruption, is_marked_damaged, rebuild};
+#[allow(deprecated, reason = "a released name")]
+pub use deprecated::is_corruption;
+pub use disk_db::damage::{Patch, classify_io_error, is_marked_damaged, rebuild};
 pub use disk_db::salvage::Salvaged;
 pub use disk_db::writer::WriterStatistics;
 pub use disk_db::{DiskDb, DiskDbOptions, OpenError};

@@ -7,6 +7,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::{GroupId, ReplicaId};
 use futures::{Stream, StreamExt, stream};
@@ -325,11 +326,12 @@ fn scan(
         iterator.next();
     }
     let status = iterator.status();
-    if let Err(error) = &status
-        && disk.note_read_error(error.as_ref())
-    {
-        // The log is rebuilt when the disk is opened again.
-        disk.fail(error.as_ref());
+    if let Err(error) = &status {
+        let kind = DatabaseErrorKind::from_status(error);
+        if disk.record_if_damage(kind, error.as_ref()) {
+            // The log is rebuilt when the disk is opened again.
+            disk.fail_with_kind(kind, error.as_ref());
+        }
     }
     status.map_err(io::Error::other)
 }

@@ -22,7 +22,7 @@ use openraft::vote::RaftLeaderId;
 
 use crate::consensus::{Consensus, Entry, LeaderId, LogId, Membership, Payload, Vote, codec};
 use crate::disk_db::DiskDb;
-use crate::disk_db::damage::is_corruption;
+use crate::disk_db::damage::classify_io_error;
 use crate::group::message::{Address, Body, Message, Reply};
 use crate::group::network::RemoteTransport;
 use crate::log_store::Log;
@@ -50,15 +50,14 @@ impl AloneError {
     }
 
     fn of_io(group: GroupId, replica: ReplicaId, error: &io::Error) -> Self {
-        let of_database = error.get_ref().and_then(|source| source.downcast_ref::<rocksdb::Error>());
-        let is_damage = error.kind() == io::ErrorKind::InvalidData
-            || of_database.is_some_and(|error| is_corruption(error.as_ref()));
+        let is_damage = error.kind() == io::ErrorKind::InvalidData || classify_io_error(error).is_damage();
         Self { group, replica, why: error.to_string(), is_damage }
     }
 
     fn of_store(group: GroupId, replica: ReplicaId, error: StoreError) -> Self {
+        let kind = error.database_error_kind();
         match error {
-            StoreError::Disk(why) => Self { group, replica, is_damage: is_corruption(&why), why },
+            StoreError::Disk(why) => Self { group, replica, is_damage: kind.is_damage(), why },
             StoreError::State(why) => Self { group, replica, is_damage: true, why },
         }
     }

@@ -112,7 +112,7 @@ impl StateMachine {
     /// Marks the whole disk as failed after a database error, because nothing on it can be trusted any more.
     fn fail_disk(&self, error: &StoreError) {
         if let StoreError::Disk(why) = error {
-            self.disk.fail(&format!("a state machine failed: {why}"));
+            self.disk.fail_with_kind(error.database_error_kind(), &format!("a state machine failed: {why}"));
         }
     }
 
@@ -131,7 +131,9 @@ impl StateMachine {
                 let commands = entries.iter().map(|(_, batch)| batch.envelopes.len()).sum();
                 match limit.measure(commands, || disk.count_tombstones(|| store.apply(&entries, &marker))) {
                     // Reject the command instead: no other replica can take over, and a restart would hit it again.
-                    Err(StoreError::Disk(why)) if is_alone && disk.note_read_error(&why) => {
+                    Err(ref error @ StoreError::Disk(ref why))
+                        if is_alone && disk.record_if_damage(error.database_error_kind(), why) =>
+                    {
                         tracing::error!(disk = %disk.disk(), %why, "rejecting commands that need damaged metadata");
                         unrepeatable.store(applied.index(), Ordering::Release);
                         store.apply_around_damage(&entries, &marker)

@@ -1,5 +1,7 @@
 //! The error that a state machine's store reports to the Raft layer.
 
+use cairn_storage_base::database_error::DatabaseErrorKind;
+
 /// Why a store operation failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
@@ -10,4 +12,14 @@ pub enum StoreError {
     /// would fail the same way. The Raft group stops, but the disk's other groups continue.
     #[error("{0}")]
     State(String),
+}
+
+impl StoreError {
+    /// Returns the kind of the RocksDB error that caused this one.
+    pub fn database_error_kind(&self) -> DatabaseErrorKind {
+        match self {
+            Self::Disk(message) => DatabaseErrorKind::from_wrapped_status(message),
+            Self::State(_) => DatabaseErrorKind::Other,
+        }
+    }
 }

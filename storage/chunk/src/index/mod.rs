@@ -25,6 +25,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use cairn_storage_base::ballast;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::descriptors;
 use cairn_storage_base::layout::blocks;
 use cairn_storage_base::memory;
@@ -97,7 +98,7 @@ pub struct Changes {
 pub struct Index {
     db: DB,
     /// The error of the first lookup that hit a corrupt RocksDB block or a missing table file.
-    damage: OnceLock<String>,
+    damage: OnceLock<(DatabaseErrorKind, String)>,
     has_worklists: AtomicBool,
     /// For each worklist, how many writes have added to it since the index was opened.
     additions: [AtomicU64; 3],
@@ -164,14 +165,14 @@ impl Index {
     }
 
     /// Returns the error of the first lookup that hit a corrupt RocksDB block or a missing table file.
-    pub fn damage(&self) -> Option<&str> {
-        self.damage.get().map(String::as_str)
+    pub fn damage(&self) -> Option<&(DatabaseErrorKind, String)> {
+        self.damage.get()
     }
 
     fn note_damage(&self, error: &rocksdb::Error) {
-        if error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains(".sst: No such file or directory")
-        {
-            self.damage.get_or_init(|| error.to_string());
+        let kind = DatabaseErrorKind::from_status(error);
+        if kind.is_damage() || kind == DatabaseErrorKind::UnopenedFile {
+            self.damage.get_or_init(|| (kind, error.to_string()));
         }
     }
 

@@ -9,32 +9,55 @@ use std::sync::atomic::Ordering;
 
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::cluster::report::METADATA_DIRECTORY;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::descriptors;
 use cairn_storage_net::cluster::identity::{self, Found};
 
 use super::LocalDisk;
 use crate::metadata_dir::{MetadataVolume, database_failure, failure_of};
 
+/// A disk's failure, with the kind of the RocksDB error that caused it.
+pub struct ClassifiedFailure {
+    pub failure: DiskFailure,
+    pub database_error: DatabaseErrorKind,
+}
+
+impl From<DiskFailure> for ClassifiedFailure {
+    fn from(failure: DiskFailure) -> Self {
+        Self { failure, database_error: DatabaseErrorKind::Other }
+    }
+}
+
 impl LocalDisk {
     /// Checks that the disk is present and working. Blocks on the file system.
     ///
     /// A missing directory is reported before any store failure, because it may have caused that failure, and the disk
     /// can be reopened when the directory returns.
-    pub fn check(&self) -> Result<(), DiskFailure> {
+    pub fn check(&self) -> Result<(), ClassifiedFailure> {
         if let Some(why) = self.superseded.get() {
-            return Err(FailureKind::StaleCopy.because(why));
+            return Err(FailureKind::StaleCopy.because(why).into());
         }
         self.check_identity()?;
         self.check_volume(MetadataVolume::check_identity)?;
         self.store.check_index();
         let metadata = self.db.failure().borrow().as_deref().map(|why| format!("the metadata has failed: {why}"));
+        let store = self.store_failure().map(|failure| ClassifiedFailure {
+            failure,
+            database_error: self.store.index_error_kind().unwrap_or(DatabaseErrorKind::Other),
+        });
+        let metadata = metadata.map(|why| ClassifiedFailure {
+            failure: self.metadata_failure(why),
+            database_error: self.db.failure_kind(),
+        });
         // Any other failure takes precedence, because it may forbid reopening.
-        let failures = self.store_failure().into_iter().chain(metadata.map(|why| self.metadata_failure(why)));
-        match failures.min_by_key(|failure| failure.kind == FailureKind::NoDescriptors) {
+        match store.into_iter().chain(metadata).min_by_key(|cause| cause.failure.kind == FailureKind::NoDescriptors) {
             Some(failure) => Err(failure),
             None => {
                 self.check_volume(MetadataVolume::probe)?;
-                self.probe.run().map_err(|error| FailureKind::Device.because(format!("its I/O probe failed: {error}")))
+                self.probe
+                    .run()
+                    .map_err(|error| FailureKind::Device.because(format!("its I/O probe failed: {error}")))?;
+                Ok(())
             }
         }
     }

@@ -30,7 +30,7 @@ use cairn_storage_chunk as chunk;
 use cairn_storage_chunk::{ChunkError, ChunkInfo, ChunkStore, Damage};
 use cairn_storage_meta as meta;
 use cairn_storage_net::cluster::{Directory, Identity};
-use cairn_storage_raft::{DiskDb, DiskDbOptions, OpenError, is_corruption};
+use cairn_storage_raft::{DiskDb, DiskDbOptions, OpenError};
 use cairn_storage_repair::{RangeProgress, Scrub, WalkProgress};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -39,6 +39,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::absent::AbsentDisk;
 use self::cache::DatabaseCache;
+pub use self::health::ClassifiedFailure;
 use self::metadata::MetadataScans;
 use super::identity_file::IdentityFile;
 use super::metadata_dir::{LOST_META, META, MetadataDir, MetadataVolume, database_failure, failure_of};
@@ -217,7 +218,9 @@ impl LocalDisk {
             .map_err(|error| error.downcast().unwrap_or_else(|error| database_failure(separate.as_deref(), error)))?;
         let store =
             ChunkStore::open_with_index(&directory.path, &index, chunk_options).map_err(|error| match &error {
-                ChunkError::Index(why) if is_corruption(why) => FailureKind::IndexDamaged.because(error),
+                ChunkError::Index(_) if error.database_error_kind().is_damage() => {
+                    FailureKind::IndexDamaged.because(error)
+                }
                 ChunkError::Index(_) => database_failure(separate.as_deref(), error),
                 _ => DiskFailure::of_system(error),
             })?;

@@ -54,7 +54,7 @@ async fn wait_for_space(disk: &Arc<LocalDisk>) -> Option<DiskFailure> {
         // A program that is still filling the disk gets time to take what the ballast has released.
         tokio::time::sleep(POLL_INTERVAL).await;
         let polled = disk.clone();
-        let poll = runtime::spawn_blocking(move || match polled.check() {
+        let poll = runtime::spawn_blocking(move || match polled.check().map_err(|cause| cause.failure) {
             Ok(()) | Err(DiskFailure { kind: FailureKind::Full, .. }) => Ok(can_reopen(&polled)),
             Err(trouble) => Err(trouble),
         });

@@ -13,6 +13,7 @@ use std::time::Duration;
 use cairn_storage_api::client::Disks;
 use cairn_storage_api::cluster::controller::{Observed, Standing};
 use cairn_storage_base::backoff::Backoff;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::types::{DiskId, DiskState, GroupEntry, Level};
 use cairn_storage_base::{runtime, timer};
 use cairn_storage_chunk as chunk;
@@ -21,7 +22,7 @@ use cairn_storage_raft::{DiskDb, Hole, Patch, PreparedRepair};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::super::disk::LocalDisk;
+use super::super::disk::{ClassifiedFailure, LocalDisk};
 use super::super::inner::Inner;
 use super::super::metadata_dir::MetadataDir;
 use super::super::{lost_index, store};
@@ -93,7 +94,8 @@ impl Repair {
                 (Err(error), _) => format!("the scan for damage failed: {error}"),
                 (Ok(_), Some(error)) if can_be_replaced(inner, disk.id()) => {
                     // The disk then gets new replicas, like one whose metadata does not open.
-                    db.fail(&format!("Corruption: the database would not open again: {error}"));
+                    let why = format!("Corruption: the database would not open again: {error}");
+                    db.fail_with_kind(DatabaseErrorKind::Corruption, &why);
                     return std::future::pending().await;
                 }
                 (Ok(_), Some(error)) => {
@@ -134,16 +136,16 @@ impl Repair {
 
     /// Records why a disk has failed. Returns whether the cause is damage, which rebuilding the damaged database may
     /// overcome.
-    pub async fn note_failure(&mut self, disk: &LocalDisk, cause: &str) -> bool {
-        if disk.store.failure().is_some_and(raft::is_corruption) {
+    pub async fn note_failure(&mut self, disk: &LocalDisk, cause: &ClassifiedFailure) -> bool {
+        if disk.store.index_error_kind().is_some_and(DatabaseErrorKind::is_damage) {
             self.pending.rebuild_index = true;
-        } else if disk.db.note_read_error(cause) {
+        } else if disk.db.record_if_damage(cause.database_error, &cause.failure.why) {
             contain(&disk.db).await;
             let (count, last) = self.failures;
             self.failures = (if last.elapsed() < STABLE_AFTER { count.saturating_add(1) } else { 1 }, Instant::now());
             self.hopeless = (self.failures.0 > 1).then(|| disk.id());
         }
-        raft::is_corruption(cause)
+        cause.database_error.is_damage()
     }
 
     /// Records that the chunk index could not be opened because it is damaged.

@@ -15,6 +15,7 @@ use std::time::Duration;
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_api::meta::queries;
 use cairn_storage_base::backoff::Backoff;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, GroupId, ReplicaId};
 use cairn_storage_base::{descriptors, runtime, timer};
@@ -25,7 +26,7 @@ use cairn_storage_repair as repair;
 use cairn_storage_repair::World;
 
 use self::damage::{Pending, Repair};
-use super::disk::{LocalDisk, quarantine_metadata};
+use super::disk::{ClassifiedFailure, LocalDisk, quarantine_metadata};
 use super::inner::{Inner, View};
 use super::metadata_dir::{MetadataDir, failure_of};
 use super::{form, space};
@@ -79,18 +80,23 @@ async fn monitor(view: Arc<View>, path: PathBuf, mut disk: Option<Arc<LocalDisk>
                 continue;
             }
             // Damaged data does not mean that the device is faulty.
-            Err(DiskFailure { kind, why }) if kind.forbids_reopening() && repair.note_failure(&open, &why).await => {
-                FailureKind::Repairing.because(why)
+            Err(cause) if cause.failure.kind.forbids_reopening() && repair.note_failure(&open, &cause).await => {
+                FailureKind::Repairing.because(cause.failure.why)
             }
-            Err(full) if full.kind == FailureKind::Full => match space::serve_reads(inner, &open, &full.why).await {
-                Some(trouble) => trouble,
-                None => {
-                    tracing::info!(disk = %open.id(), path = %path.display(), "reopening a full disk that has space again");
-                    close(inner, open, full).await;
-                    continue;
+            Err(ClassifiedFailure { failure: full, .. }) if full.kind == FailureKind::Full => {
+                match space::serve_reads(inner, &open, &full.why).await {
+                    Some(trouble) => trouble,
+                    None => {
+                        tracing::info!(
+                            disk = %open.id(), path = %path.display(),
+                            "reopening a full disk that has space again"
+                        );
+                        close(inner, open, full).await;
+                        continue;
+                    }
                 }
-            },
-            Err(trouble) => trouble,
+            }
+            Err(cause) => cause.failure,
         };
         let is_final = trouble.kind.forbids_reopening();
         take_down(inner, open, trouble).await;
@@ -127,14 +133,14 @@ fn start_loops(view: &Arc<View>, disk: &Arc<LocalDisk>) {
 }
 
 /// Checks the disk's health periodically, and returns the fault once the disk must be taken out of use.
-async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFailure {
+async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> ClassifiedFailure {
     let mut failure = disk.db.failure();
     loop {
         tokio::select! {
             () = tokio::time::sleep(timer::until_next(CHECK_INTERVAL)) => {}
             () = disk.store.until_failed() => {}
             failed = failure.wait_for(Option::is_some) => if failed.is_err() {
-                return FailureKind::Unknown.because("the metadata is closed");
+                return FailureKind::Unknown.because("the metadata is closed").into();
             }
         }
         let checked_disk = disk.clone();
@@ -148,7 +154,7 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFailure {
                 inner.replicas.leave_disk(disk.id()).await;
                 let Ok(found) = tokio::time::timeout(HANG_TIMEOUT, &mut check_task).await else {
                     let within = (CHECK_TIMEOUT + HANG_TIMEOUT).as_secs();
-                    return disk.hang(&format!("did not respond within {within} seconds"));
+                    return disk.hang(&format!("did not respond within {within} seconds")).into();
                 };
                 disk.mark_up();
                 found
@@ -157,7 +163,7 @@ async fn watch(inner: &Inner, disk: &Arc<LocalDisk>) -> DiskFailure {
         match found {
             Ok(Ok(())) => {}
             Ok(Err(trouble)) => return trouble,
-            Err(error) => return FailureKind::Unknown.because(error),
+            Err(error) => return FailureKind::Unknown.because(error).into(),
         }
     }
 }
@@ -289,12 +295,12 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
     let was_damaged = disk.db.is_damaged();
     let started = match inner.introduce(&disk) {
         Ok(()) => start_replicas(inner, &disk, false).await,
-        Err(why) => Err(why),
+        Err(why) => Err(why.into()),
     };
-    if let Err(why) = started {
+    if let Err(ClassifiedFailure { failure: why, database_error }) = started {
         inner.replicas.remove_disk(disk.id()).await;
         disk.close().await;
-        let is_beyond_rebuild = was_damaged && raft::is_corruption(&why.why);
+        let is_beyond_rebuild = was_damaged && database_error.is_damage();
         return Err(if is_beyond_rebuild {
             Absent::MetadataLost(disk.id(), FailureKind::MetadataLost.because(why))
         } else {
@@ -309,21 +315,26 @@ async fn reopen(inner: &Arc<Inner>, path: &Path, pending: Pending) -> Result<Arc
 ///
 /// # Errors
 /// Returns the reason if the disk cannot be used.
-pub async fn start_replicas(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), DiskFailure> {
-    let Err(why) = start_each_replica(inner, disk, forming).await else { return Ok(()) };
-    let why = disk.db.failure().borrow().as_deref().map_or(why, str::to_owned);
-    if disk.db.note_read_error(&why) {
+pub async fn start_replicas(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), ClassifiedFailure> {
+    let Err(start_error) = start_each_replica(inner, disk, forming).await else { return Ok(()) };
+    let disk_error = disk.db.failure().borrow().as_deref().map(|why| (disk.db.failure_kind(), why.to_owned()));
+    let (database_error, why) = disk_error.unwrap_or(start_error);
+    if disk.db.record_if_damage(database_error, &why) {
         damage::contain(&disk.db).await;
     }
-    Err(disk.metadata_failure(why))
+    Err(ClassifiedFailure { failure: disk.metadata_failure(why), database_error })
 }
 
-async fn start_each_replica(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool) -> Result<(), String> {
+async fn start_each_replica(
+    inner: &Inner,
+    disk: &Arc<LocalDisk>,
+    forming: bool,
+) -> Result<(), (DatabaseErrorKind, String)> {
     let db = disk.db.clone();
     let records = runtime::spawn_blocking(move || db.replicas())
         .await
-        .map_err(|error| error.to_string())?
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| (DatabaseErrorKind::Other, error.to_string()))?
+        .map_err(|error| (raft::classify_io_error(&error), error.to_string()))?;
     let mut replicas: Vec<(GroupId, ReplicaId)> = disk.identity().replicas().collect();
     replicas.extend(records.iter().map(|record| (record.group, record.replica)));
     replicas.retain(|(group, replica)| {
@@ -340,7 +351,9 @@ async fn start_each_replica(inner: &Inner, disk: &Arc<LocalDisk>, forming: bool)
         let origin = if forming && !has_begun { Origin::New } else { Origin::Existing };
         match inner.replicas.start_replica(disk.db.clone(), group, replica, origin).await {
             Ok(()) => {}
-            Err(StartError::Failed { why, .. }) => return Err(why),
+            Err(ref error @ StartError::Failed { ref why, .. }) => {
+                return Err((error.database_error_kind(), why.clone()));
+            }
             Err(error) => {
                 tracing::error!(disk = %disk.id(), %error, "failed to start a replica");
                 metrics::counter!("cairn_replicas_refused_total").increment(1);

@@ -120,3 +120,35 @@ async fn only_a_new_database_starts_with_compactions_enabled() {
         assert_eq!(stored.matches(&format!("disable_auto_compactions={}", !is_new)).count(), db.names.len());
     }
 }
+
+#[test]
+fn a_rocksdb_error_about_a_path_named_corruption_is_not_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("Corruption");
+    fs::write(&path, b"a file where the directory should be").unwrap();
+    let source = DB::open_default(&path).unwrap_err();
+    assert!(source.as_ref().contains("Corruption: "), "{source}");
+
+    assert!(!damage::classify_io_error(&io::Error::other(source.clone())).is_damage());
+    let store_error = cairn_storage_api::meta::StoreError::from(cairn_storage_meta::MetaError::from(source.clone()));
+    assert!(!store_error.database_error_kind().is_damage());
+    assert!(!OpenError::Database { path, source }.is_loss());
+}
+
+#[test]
+fn real_corruption_keeps_its_kind_through_every_wrapper() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("CURRENT"), b"no newline").unwrap();
+    let source = DB::open_default(dir.path()).unwrap_err();
+
+    assert_eq!(damage::classify_io_error(&io::Error::other(source.clone())), DatabaseErrorKind::Corruption);
+    let store_error = cairn_storage_api::meta::StoreError::from(cairn_storage_meta::MetaError::from(source.clone()));
+    assert_eq!(store_error.database_error_kind(), DatabaseErrorKind::Corruption);
+    let cause = openraft::errors::ErrorSource::from_error(&io::Error::other(store_error));
+    let fatal = openraft::errors::Fatal::from(openraft::StorageError::<crate::consensus::Consensus>::read_vote(cause));
+    let group = GroupId(0);
+    let replica = ReplicaId(1);
+    let start_error = crate::StartError::Failed { group, replica, why: fatal.to_string() };
+    assert_eq!(start_error.database_error_kind(), DatabaseErrorKind::Corruption, "{start_error}");
+    assert!(OpenError::Database { path: dir.path().to_owned(), source }.is_loss());
+}

@@ -33,6 +33,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 use std::{fs, io};
 
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::disk_share::DiskShare;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId};
 use cairn_storage_base::{ballast, descriptors, durable};
@@ -83,10 +84,7 @@ impl OpenError {
     pub fn is_loss(&self) -> bool {
         match self {
             Self::LostWrites { .. } | Self::BadRecord { .. } => true,
-            Self::Database { source, .. } if descriptors::reports_exhaustion(source.as_ref()) => false,
-            Self::Database { source, .. } => {
-                source.kind() == rocksdb::ErrorKind::Corruption || damage::is_missing_file(source)
-            }
+            Self::Database { source, .. } => DatabaseErrorKind::from_status(source).is_loss_at_open(),
             Self::Format(_) | Self::Io { .. } => false,
         }
     }
@@ -264,6 +262,16 @@ impl DiskDb {
     /// Permanently marks the disk's metadata as failed, which stops every replica on it.
     pub fn fail(&self, why: &str) {
         self.writer.fail(why);
+    }
+
+    /// Like [`DiskDb::fail`], for a failure that a RocksDB error of this `kind` caused.
+    pub fn fail_with_kind(&self, kind: DatabaseErrorKind, why: &str) {
+        self.writer.fail_with_kind(kind, why);
+    }
+
+    /// Returns the kind of the RocksDB error behind [`DiskDb::failure`]. It is set before the failure is visible.
+    pub fn failure_kind(&self) -> DatabaseErrorKind {
+        self.writer.failure_kind()
     }
 
     /// Whether automatic compactions are enabled. Only a new database starts with them on.

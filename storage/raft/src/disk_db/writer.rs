@@ -9,6 +9,7 @@ use std::time::Instant;
 use std::{io, mem};
 
 use bytes::Bytes;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::disk_share::{DiskShare, Io};
 use cairn_storage_base::memory;
 use cairn_storage_base::runtime::{self, Condvar, Thread};
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 use rocksdb::{DB, WriteBatch};
 use tokio::sync::{Notify, watch};
 
+use super::damage::classify_io_error;
 use super::promise::RecentPromise;
 use super::writer_families;
 
@@ -96,6 +98,7 @@ pub(crate) struct Writer {
     written: Notify,
     thread: Mutex<Option<Thread>>,
     failure: watch::Sender<Option<Arc<str>>>,
+    failure_kind: OnceLock<DatabaseErrorKind>,
     synced_sequence: AtomicU64,
     promise: RecentPromise,
     statistics: WriterStatistics,
@@ -118,6 +121,7 @@ impl Writer {
             written: Notify::new(),
             thread: Mutex::default(),
             failure: watch::Sender::new(None),
+            failure_kind: OnceLock::new(),
             synced_sequence: AtomicU64::new(0),
             promise,
             statistics: WriterStatistics::default(),
@@ -199,9 +203,18 @@ impl Writer {
         self.synced_sequence.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn failure_kind(&self) -> DatabaseErrorKind {
+        self.failure_kind.get().copied().unwrap_or(DatabaseErrorKind::Other)
+    }
+
     pub(crate) fn fail(&self, why: &str) {
+        self.fail_with_kind(DatabaseErrorKind::Other, why);
+    }
+
+    pub(crate) fn fail_with_kind(&self, kind: DatabaseErrorKind, why: &str) {
         let first = self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
+            self.failure_kind.get_or_init(|| kind);
             failure.get_or_insert_with(|| why.into());
             first
         });
@@ -282,7 +295,7 @@ impl Writer {
             self.try_write(db, &requests, sync, scratch)
         };
         if let Err(error) = &result {
-            self.fail(&error.to_string());
+            self.fail_with_kind(classify_io_error(error), &error.to_string());
         }
         self.statistics.requests.fetch_add(requests.len() as u64, Ordering::Relaxed);
         self.queue.lock().bytes -= requests.iter().map(|request| request.bytes).sum::<usize>();

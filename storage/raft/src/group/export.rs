@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_storage_api::meta::backup::{ExportAnswer, ExportRequest, ExportStep, PausedAt};
 use cairn_storage_api::meta::{Answer, Query};
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{DiskId, ReplicaId, now_ms};
@@ -205,7 +206,7 @@ impl Replica {
         // An export reads records that no client may read for days. Start their repair, and let the next backup use
         // another replica.
         if let ExportAnswer::Failed(cause) = &answer
-            && self.disk.note_read_error(cause)
+            && self.disk.record_if_damage(DatabaseErrorKind::from_wrapped_status(cause), cause)
         {
             self.hand_over(|_| true).await;
         }

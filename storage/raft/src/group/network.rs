@@ -345,7 +345,9 @@ impl RaftNetworkV2<Consensus> for Connection {
             // A storage error stops this replica. Damage is reported as a network error instead, so that the transfer
             // is retried after the repair.
             Err(SendError::Read(error))
-                if !disk.upgrade().is_some_and(|disk| disk.note_read_error(&error.to_string())) =>
+                if !disk
+                    .upgrade()
+                    .is_some_and(|disk| disk.record_if_damage(error.database_error_kind(), &error.to_string())) =>
             {
                 Err(StorageError::read_snapshot(Some(meta.signature()), BoxedErrorSource::from_error(&error)).into())
             }

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::runtime;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, ReplicaId};
 use futures::future::join_all;
@@ -349,7 +350,7 @@ fn read_page(db: &DiskDb, family: &str, prefix: &[u8], from: &[u8], to: Option<&
     }
     let status = found.status();
     if let Err(error) = &status {
-        db.note_read_error(error.as_ref());
+        db.record_if_damage(DatabaseErrorKind::from_status(error), error.as_ref());
     }
     Ok(RepairReply::Records { records, is_complete: status.is_ok() && !found.valid() })
 }

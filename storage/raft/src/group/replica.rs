@@ -191,8 +191,8 @@ impl Replica {
             Ok(Err(error)) => Err(error),
             Err(_) => Err(StoreError::State("the query panicked".to_owned())),
         };
-        if let Err(StoreError::Disk(why)) = &answer
-            && self.disk.note_read_error(why)
+        if let Err(error @ StoreError::Disk(why)) = &answer
+            && self.disk.record_if_damage(error.database_error_kind(), why)
         {
             // The rest of the disk is fine. Another replica probably has this record.
             if self.membership().voter_ids().count() == 1 {

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::runtime;
 use cairn_storage_base::supervisor::tasks;
 use cairn_storage_base::types::{ClusterId, DiskId, GroupId, Level, ReplicaId};
@@ -52,6 +53,16 @@ pub enum StartError {
     /// The disk failed.
     #[error("replica {replica} of group {group} cannot be started: {why}")]
     Failed { group: GroupId, replica: ReplicaId, why: String },
+}
+
+impl StartError {
+    /// Returns the kind of the RocksDB error with which the disk failed.
+    pub fn database_error_kind(&self) -> DatabaseErrorKind {
+        match self {
+            Self::Failed { why, .. } => DatabaseErrorKind::from_wrapped_status(why),
+            Self::Lost { .. } | Self::Refused { .. } | Self::Broken { .. } => DatabaseErrorKind::Other,
+        }
+    }
 }
 
 /// Why a membership change failed, or has an unknown outcome.

@@ -15,17 +15,18 @@ mod rebuild;
 pub(crate) mod scan;
 
 use std::collections::BTreeSet;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use cairn_storage_api::status::MetadataDamage;
-use cairn_storage_base::{descriptors, durable};
+use cairn_storage_base::database_error::DatabaseErrorKind;
+use cairn_storage_base::durable;
 use parking_lot::Mutex;
 
 pub(crate) use self::rebuild::Record;
 pub(crate) use self::rebuild::undo_interrupted_swap;
 pub use self::rebuild::{Patch, rebuild};
-pub(crate) use self::scan::is_missing_file;
 use super::DiskDb;
 use crate::hole::Hole;
 use crate::store::StateMachineStore;
@@ -37,12 +38,10 @@ const MAX_PENDING_ERRORS: usize = 16;
 /// The maximum number of damaged S3 objects to report by name.
 const MAX_NAMED_OBJECTS: usize = 100;
 
-/// Whether a RocksDB error reports damaged data or a deleted data file, rather than a failing device.
-pub fn is_corruption(error: &str) -> bool {
-    let missing = [".sst: No such file or directory", ".blob: No such file or directory"];
-    // RocksDB reports some files that it failed to open as corrupt.
-    !descriptors::reports_exhaustion(error)
-        && (error.contains("Corruption: ") || missing.iter().any(|text| error.contains(text)))
+/// Returns the kind of the RocksDB error that `error` wraps, if any.
+pub fn classify_io_error(error: &io::Error) -> DatabaseErrorKind {
+    let source = error.get_ref().and_then(|source| source.downcast_ref::<rocksdb::Error>());
+    source.map_or(DatabaseErrorKind::Other, DatabaseErrorKind::from_status)
 }
 
 /// Whether the metadata at `path` is marked as damaged. Blocks the thread.
@@ -92,12 +91,12 @@ impl Damage {
 }
 
 impl DiskDb {
-    /// Records a read error if it reports corruption, and returns whether it does. Does not block.
-    pub fn note_read_error(&self, error: &str) -> bool {
-        let is_damage = is_corruption(error);
+    /// Records a read error if its `kind` means damage, and returns whether it does. Does not block.
+    pub fn record_if_damage(&self, kind: DatabaseErrorKind, message: &str) -> bool {
+        let is_damage = kind.is_damage();
         let mut state = self.damage.state.lock();
         if is_damage && state.pending_errors.len() < MAX_PENDING_ERRORS {
-            state.pending_errors.insert(error.to_owned());
+            state.pending_errors.insert(message.to_owned());
         }
         is_damage
     }

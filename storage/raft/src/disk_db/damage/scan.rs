@@ -4,9 +4,10 @@ use std::io;
 use std::path::Path;
 
 use cairn_storage_base::ballast;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use cairn_storage_base::descriptors;
 use rocksdb::checkpoint::Checkpoint;
-use rocksdb::{DB, DBRawIteratorWithThreadMode, ErrorKind, Options, ReadOptions};
+use rocksdb::{DB, DBRawIteratorWithThreadMode, Options, ReadOptions};
 use tokio_util::sync::CancellationToken;
 
 use crate::disk_db::{DiskDb, family};
@@ -85,9 +86,7 @@ impl DiskDb {
         // A checkpoint of a live database need not have every write-ahead log that its manifest names.
         let is_fatal = |error: &rocksdb::Error| {
             let is_about_log = error.as_ref().contains("WAL") || error.as_ref().contains(".log");
-            !is_about_log
-                && !descriptors::reports_exhaustion(error.as_ref())
-                && (error.kind() == ErrorKind::Corruption || is_missing_file(error))
+            !is_about_log && DatabaseErrorKind::from_status(error).is_loss_at_open()
         };
         match created.and_then(|()| open(true)) {
             Err(error) if is_fatal(&error) => {
@@ -97,11 +96,6 @@ impl DiskDb {
             result => result,
         }
     }
-}
-
-/// Whether a file listed in RocksDB's manifest is missing.
-pub(crate) fn is_missing_file(error: &rocksdb::Error) -> bool {
-    error.as_ref().contains("No such file or directory")
 }
 
 pub(super) fn remove_directory(path: &Path) -> io::Result<()> {
@@ -121,12 +115,11 @@ pub(crate) fn iterator<'a>(db: &'a DB, name: &str, to: &[u8]) -> io::Result<DBRa
 
 /// Whether the iterator has stopped at damage. A damaged table footer shows as an unsupported format.
 fn stopped_at_damage(iterator: &DBRawIteratorWithThreadMode<'_, DB>) -> io::Result<bool> {
-    match iterator.status() {
-        Ok(()) => Ok(false),
-        Err(error) if matches!(error.kind(), ErrorKind::Corruption | ErrorKind::NotSupported) => Ok(true),
-        // A bad sector.
-        Err(error) if error.as_ref().contains("Input/output error") => Ok(true),
-        Err(error) => Err(io::Error::other(error)),
+    use DatabaseErrorKind::{Corruption, DeviceError, UnopenedFile, Unsupported};
+    let Err(error) = iterator.status() else { return Ok(false) };
+    match DatabaseErrorKind::from_status(&error) {
+        Corruption | UnopenedFile | Unsupported | DeviceError => Ok(true),
+        _ => Err(io::Error::other(error)),
     }
 }
 

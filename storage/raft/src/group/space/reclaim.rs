@@ -13,6 +13,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use cairn_storage_base::ballast;
+use cairn_storage_base::database_error::DatabaseErrorKind;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions};
 
 use super::blob_files::{self, BlobFile};
@@ -105,7 +106,10 @@ impl DiskDb {
             }
             records.next();
         }
-        records.status().inspect_err(|error| _ = self.note_read_error(error.as_ref())).ok()?;
+        if let Err(error) = records.status() {
+            self.record_if_damage(DatabaseErrorKind::from_status(&error), error.as_ref());
+            return None;
+        }
         Some(bytes)
     }
 }
@@ -159,7 +163,7 @@ impl Pass<'_> {
         }
         // A purge is not fsynced. If a crash undid it, the log would have a gap.
         if let Err(error) = self.db.database().flush_wal(true) {
-            self.db.fail(error.as_ref());
+            self.db.fail_with_kind(DatabaseErrorKind::from_status(&error), error.as_ref());
             return Err(io::Error::other(error));
         }
         let log = self.db.log_family()?;

@@ -106,7 +106,7 @@ fn a_damaged_column_family_is_not_compacted() {
     let db = open(dir.path());
     put(&db, 0..256);
     delete(&db, 0..256);
-    assert!(db.note_read_error("Corruption: Blob CRC mismatch"));
+    assert!(db.record_if_damage(DatabaseErrorKind::Corruption, "Corruption: Blob CRC mismatch"));
     assert_eq!(db.reclaim(Urgency::Short), Reclaimed::Blocked);
     assert!(db.size(INLINE, "rocksdb.live-blob-file-size") > 4 * MIB);
 }
