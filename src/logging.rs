@@ -50,6 +50,53 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("cairn_storage::server", "cairn_storage_net::server"),
 ];
 
+/// Modules that left a crate or the binary's top level after release 0.4.0, and their targets now. It applies to the
+/// results of [`MOVED_TARGETS`] too.
+const REGROUPED_TARGETS: &[(&str, &str)] = &[
+    ("cairn::descriptors", "cairn::startup::descriptors"),
+    ("cairn::first_start", "cairn::startup::first_start"),
+    ("cairn::kms", "cairn::secrets::kms"),
+    ("cairn::process", "cairn::startup::process"),
+    ("cairn::provision", "cairn::startup::provision"),
+    ("cairn::readiness", "cairn::startup::readiness"),
+    ("cairn::ready_file", "cairn::startup::ready_file"),
+    ("cairn::rejoin", "cairn::startup::rejoin"),
+    ("cairn::self_signed", "cairn::startup::self_signed"),
+    ("cairn::serve", "cairn::startup::serve"),
+    ("cairn_gateway_admin::api::restore::cluster", "cairn_gateway_maintenance::restore::cluster"),
+    ("cairn_gateway_admin::api::rotate", "cairn_gateway_maintenance::rotate"),
+    ("cairn_gateway_admin::history", "cairn_gateway_history"),
+    ("cairn_gateway_admin::iam", "cairn_gateway_iam::iam"),
+    ("cairn_gateway_admin::identities", "cairn_gateway_iam::identities"),
+    ("cairn_gateway_admin::minio", "cairn_gateway_minio"),
+    ("cairn_gateway_admin::sts", "cairn_gateway_iam::sts"),
+    ("cairn_storage::node", "cairn_storage_node"),
+];
+
+/// Rewrites `RUST_LOG` directives so that they select the same messages as in earlier releases.
+fn with_current_targets(directives: &str) -> String {
+    with_regrouped_targets(&with_moved_targets(directives))
+}
+
+/// Repeats each directive for the regrouped modules that it selected. A target selects by prefix, so it may name such a
+/// module, a module within it, or a parent that the module has left.
+fn with_regrouped_targets(directives: &str) -> String {
+    let mut directives_by_target: Vec<(&str, &str)> = directives
+        .split(',')
+        .map(str::trim)
+        .map(|directive| directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len())))
+        .collect();
+    // Of two directives for one target the later applies, so the more specific one must come last.
+    directives_by_target.sort_by_key(|(target, _)| target.len());
+    let translated = directives_by_target.into_iter().flat_map(|(target, condition)| {
+        REGROUPED_TARGETS.iter().filter_map(move |(old, new)| match target.strip_prefix(old) {
+            Some(child) => Some(format!("{new}{child}{condition},")),
+            None => (old.starts_with(target) && !new.starts_with(target)).then(|| format!("{new}{condition},")),
+        })
+    });
+    translated.collect::<String>() + directives
+}
+
 /// Rewrites `RUST_LOG` directives: each one that names a moved module, or a module within it, is repeated for the new
 /// target. The added directives come first, so that one which names the new target itself takes precedence.
 fn with_moved_targets(directives: &str) -> String {
@@ -80,7 +127,7 @@ pub fn start_for_warnings() {
 
 fn start_with(format: LogFormat, default: &str) {
     let directives = std::env::var(EnvFilter::DEFAULT_ENV).ok();
-    let configured = directives.and_then(|directives| EnvFilter::try_new(with_moved_targets(&directives)).ok());
+    let configured = directives.and_then(|directives| EnvFilter::try_new(with_current_targets(&directives)).ok());
     let filter = configured.unwrap_or_else(|| EnvFilter::new(default));
     // Silence h2 below `error`: any anonymous client can trigger its warnings, and its lower levels log signed URLs.
     let filter = "h2=error".parse().into_iter().fold(filter, EnvFilter::add_directive);
@@ -132,6 +179,24 @@ mod tests {
             ("cairn_gateway::gateway=off", "cairn_gateway_core::gateway=off,"),
         ] {
             assert_eq!(with_moved_targets(directives), format!("{added}{directives}"));
+        }
+    }
+
+    #[test]
+    fn a_filter_still_selects_the_modules_that_left_its_target() {
+        for (directives, added) in [
+            ("info,cairn=debug,cairn_gateway=debug,cairn_storage=debug", ""),
+            ("cairn::serve=debug", "cairn::startup::serve=debug,"),
+            ("cairn_storage::node::disk[span]=off", "cairn_storage_node::disk[span]=off,"),
+            ("cairn_gateway_admin::api::restore", "cairn_gateway_maintenance::restore::cluster,"),
+            ("cairn_gateway::iam=off", "cairn_gateway_iam::iam=off,cairn_gateway_admin::iam=off,"),
+            ("cairn_storage::node=off,cairn_storage::=debug", "cairn_storage_node=debug,cairn_storage_node=off,"),
+        ] {
+            assert_eq!(with_current_targets(directives), format!("{added}{directives}"));
+        }
+        let whole_crate = with_current_targets("cairn_gateway_admin=debug");
+        for target in ["iam::sts", "history", "minio", "maintenance::rotate"] {
+            assert!(whole_crate.contains(&format!("cairn_gateway_{target}=debug,")), "{whole_crate}");
         }
     }
 }
