@@ -1,4 +1,6 @@
 //! Request rate limits per access key, and per address for anonymous requests. Callers pass in the time.
+//!
+//! This is the gateway's only rate limiter. It also limits logins, repeated warnings and anonymous bucket lookups.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -47,12 +49,16 @@ pub struct Rates {
     interval: Option<Duration>,
     /// The allowed burst, as a time span at the configured rate.
     burst: Duration,
+    /// If set, used turns come back all at once after this time, instead of one per `interval`.
+    window: Option<Duration>,
     busy: Mutex<Busy>,
 }
 
 struct Busy {
     schedules: HashMap<Holder, Schedule>,
     swept: Instant,
+    /// When the current window began, if the limiter has windows.
+    window_start: Instant,
 }
 
 /// The turns that one access key or address has used.
@@ -69,12 +75,25 @@ impl Rates {
     /// Allows `per_second` requests per second. 0 means no limit.
     pub(crate) fn new(per_second: u32) -> Self {
         let interval = (per_second > 0).then(|| Duration::from_secs(1) / per_second);
-        Self { interval, burst: BURST, busy: Mutex::new(Busy { schedules: HashMap::new(), swept: Instant::now() }) }
+        let now = Instant::now();
+        let busy = Mutex::new(Busy { schedules: HashMap::new(), swept: now, window_start: now });
+        Self { interval, burst: BURST, window: None, busy }
     }
 
     /// Allows one request per `interval`, with bursts of `burst_size`.
     pub fn every(interval: Duration, burst_size: u32) -> Self {
         Self { interval: Some(interval), burst: interval * burst_size, ..Self::new(0) }
+    }
+
+    /// Allows `count` requests, which must be at least one, per `window`. The first request after a window's end begins
+    /// the next one.
+    pub(crate) fn per_window(count: u32, window: Duration) -> Self {
+        Self { window: Some(window), ..Self::every(window / count, count) }
+    }
+
+    /// Counts a request against one limit that all callers share, and returns whether it is allowed.
+    pub(crate) fn try_admit_shared(&self, now: Instant) -> bool {
+        self.take(now, || Holder::OtherAddresses).is_ok()
     }
 
     /// Counts a request.
@@ -96,6 +115,8 @@ impl Rates {
     fn take_turn(&self, now: Instant, holder: impl FnOnce() -> Holder, attempt: Attempt) -> Result<(), Duration> {
         let Some(interval) = self.interval else { return Ok(()) };
         let mut busy = self.busy.lock();
+        // All requests of a window count as arriving at its start.
+        let now = self.window.map_or(now, |window| busy.advance_window(now, window));
         let holder = busy.known(holder(), now);
         let schedule = busy.schedules.entry(holder).or_insert(Schedule {
             busy_until: now,
@@ -118,6 +139,14 @@ impl Rates {
 }
 
 impl Busy {
+    /// Begins a new window if the current one has ended, and returns the start of the window that contains `now`.
+    fn advance_window(&mut self, now: Instant, window: Duration) -> Instant {
+        if now.saturating_duration_since(self.window_start) >= window {
+            self.window_start = now;
+        }
+        self.window_start
+    }
+
     /// Returns the entry under which `holder` is counted: its own, or a shared overflow entry if the table is full.
     fn known(&mut self, holder: Holder, now: Instant) -> Holder {
         if self.schedules.len() < MAX_HOLDERS || self.schedules.contains_key(&holder) {
@@ -163,6 +192,33 @@ mod tests {
         let slow = Rates::every(Duration::from_secs(6), 10);
         assert_eq!(count_allowed(&slow, now, &key("a"), 100), 10);
         assert_eq!(count_allowed(&slow, now + Duration::from_secs(60), &key("a"), 100), 10);
+    }
+
+    #[test]
+    fn an_exhausted_window_refills_all_at_once_when_it_ends() {
+        let rates = Rates::per_window(50, Duration::from_secs(1));
+        let start = rates.busy.lock().window_start;
+        let allowed_at = |ms| (0..100).filter(|_| rates.try_admit_shared(start + Duration::from_millis(ms))).count();
+        assert_eq!([0, 500, 999, 1_000].map(allowed_at), [50, 0, 0, 50]);
+        assert_eq!([60_700, 61_699, 61_700].map(allowed_at), [50, 0, 50], "idle time saves up no turns");
+    }
+
+    #[test]
+    fn a_window_allows_the_same_requests_as_a_counter_that_is_reset() {
+        let window = Duration::from_secs(1);
+        let rates = Rates::per_window(50, window);
+        let mut now = rates.busy.lock().window_start;
+        let mut reset_at = now;
+        let mut count = 0;
+        for step in 0..20_000_u64 {
+            now += Duration::from_millis(if step % 331 == 0 { step % 2_500 } else { step * step % 23 });
+            if now - reset_at >= window {
+                reset_at = now;
+                count = 0;
+            }
+            count += 1;
+            assert_eq!(rates.try_admit_shared(now), count <= 50, "step {step}");
+        }
     }
 
     #[test]

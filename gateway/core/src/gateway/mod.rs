@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 use self::access_logs::AccessLogs;
 use self::document::Documents;
 use crate::bucket::Bucket;
-use crate::budget::Budget;
 use crate::cache::Cache;
 use crate::faults::Faults;
 use crate::identity::{BucketCreation, Caller, Identity};
@@ -73,9 +72,9 @@ pub(crate) struct Inner {
     /// Names of buckets that anonymous requests recently found not to exist.
     missing: Cache<()>,
     /// Rate limit on anonymous requests that reload a cached bucket.
-    anonymous_reloads: Mutex<Budget>,
+    anonymous_reloads: Rates,
     /// Rate limit on anonymous requests that look up a bucket name that is not cached.
-    anonymous_lookups: Mutex<Budget>,
+    anonymous_lookups: Rates,
     documents: Documents,
     rates: Rates,
     pub(crate) share_turns: UserLocks,
@@ -117,8 +116,8 @@ impl Gateway {
             settings,
             buckets: Cache::new(BUCKETS_WEIGHT),
             missing: Cache::new(MISSING_CAPACITY),
-            anonymous_reloads: Mutex::new(Budget::new(ANONYMOUS_LOOKUP_RATE)),
-            anonymous_lookups: Mutex::new(Budget::new(ANONYMOUS_LOOKUP_RATE)),
+            anonymous_reloads: Rates::per_window(ANONYMOUS_LOOKUP_RATE, Duration::from_secs(1)),
+            anonymous_lookups: Rates::per_window(ANONYMOUS_LOOKUP_RATE, Duration::from_secs(1)),
             documents: Documents::default(),
         }))
     }
@@ -367,13 +366,13 @@ impl Gateway {
         if self.0.missing.get(name).is_some() {
             return Err(no_such_bucket(name));
         }
-        Ok(self.0.anonymous_lookups.lock().take(Instant::now()))
+        Ok(self.0.anonymous_lookups.try_admit_shared(Instant::now()))
     }
 
     /// Whether an anonymous request may reload a cached bucket, which may have become public. These reloads have their
     /// own rate limit.
     pub(crate) fn may_reload_anonymously(&self) -> bool {
-        self.0.anonymous_reloads.lock().take(Instant::now())
+        self.0.anonymous_reloads.try_admit_shared(Instant::now())
     }
 
     pub(crate) fn remember_missing(&self, name: &str) {
