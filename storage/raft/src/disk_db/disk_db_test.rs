@@ -124,9 +124,9 @@ async fn only_a_new_database_starts_with_compactions_enabled() {
 #[test]
 fn a_rocksdb_error_about_a_path_named_corruption_is_not_damage() {
     let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("Corruption");
+    let path = dir.path().join("Corruption: a study");
     fs::write(&path, b"a file where the directory should be").unwrap();
-    let source = DB::open_default(&path).unwrap_err();
+    let source = DB::list_cf(&Options::default(), &path).unwrap_err();
     assert!(source.as_ref().contains("Corruption: "), "{source}");
 
     assert!(!damage::classify_io_error(&io::Error::other(source.clone())).is_damage());
