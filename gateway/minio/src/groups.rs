@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::input::{CallInput, invalid, is_disabled, status};
-use super::{CallResponse, Plan, not_implemented};
+use super::response::{CallResponse, Plan, not_implemented};
 
 /// The maximum number of members that one call adds or removes.
 const MAX_MEMBERS: usize = 1_000;

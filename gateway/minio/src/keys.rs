@@ -26,7 +26,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::input::{CallInput, checked_access_key, checked_secret, invalid, is_disabled, object};
 use super::policies::json_of;
-use super::{CallResponse, Plan};
+use super::response::{CallResponse, Plan};
 
 /// The maximum length of a service account's name, in bytes.
 const MAX_NAME_LEN: usize = 32;

@@ -16,6 +16,7 @@ mod keys;
 mod policies;
 mod quota;
 mod reads;
+mod response;
 mod table;
 mod trace;
 pub mod unsupported;
@@ -31,13 +32,14 @@ use cairn_gateway_core::request::Request;
 use cairn_gateway_iam::iam::{self, AdminCall};
 use cairn_gateway_protocol::error::{Code, S3Error};
 use cairn_gateway_protocol::params::Params;
-use cairn_storage_api::meta::RootCommand;
 use futures::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 pub use self::error::error;
 use self::input::CallInput;
+pub use self::response::CallResponse;
+use self::response::{Plan, not_implemented};
 pub use self::table::Payload;
 use self::table::{AdminRoute, Handle, ROUTES};
 pub use self::trace::trace;
@@ -48,26 +50,6 @@ const SELF_SERVICE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lets only one self-service call (by users on their own account) hold a user table at a time, so that such calls
 /// cannot take all of the table permits that administrators need too.
 static SELF_SERVICE_PERMIT: Semaphore = Semaphore::const_new(1);
-
-/// The response to a call.
-#[derive(Debug, PartialEq)]
-pub enum CallResponse {
-    /// 200, without a body.
-    Done,
-    /// 204.
-    NoContent,
-    /// 200, with this JSON as the body.
-    Plain(String),
-    /// 200, with this JSON encrypted with the caller's secret key.
-    Sealed(String),
-}
-
-/// A handler's result: the commands to apply, in order, and the response. Each command was validated against the user
-/// table, so only a concurrent change can leave them partly applied.
-struct Plan {
-    commands: Vec<RootCommand>,
-    said: CallResponse,
-}
 
 /// A supported call of MinIO's admin API, identified by its row in the table of calls.
 #[derive(Debug, Clone, Copy)]
@@ -217,10 +199,6 @@ async fn respond_unboxed(
         );
     }
     Ok(said)
-}
-
-fn not_implemented(what: &str) -> S3Error {
-    S3Error::with(Code::NotImplemented, format!("Cairn does not implement {what}."))
 }
 
 #[cfg(test)]

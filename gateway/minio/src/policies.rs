@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::input::{CallInput, invalid, object};
-use super::{CallResponse, Plan};
+use super::response::{CallResponse, Plan};
 
 /// Handles `add-canned-policy`: creates or replaces a policy.
 pub(super) fn add(ask: &CallInput<'_>) -> Result<Plan, S3Error> {

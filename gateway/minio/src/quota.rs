@@ -10,7 +10,7 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{CallResponse, not_implemented};
+use super::response::{CallResponse, not_implemented};
 
 #[derive(Deserialize)]
 #[serde(default)]

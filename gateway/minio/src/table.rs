@@ -4,7 +4,8 @@ use Handle::Users;
 use cairn_gateway_protocol::error::S3Error;
 
 use super::input::CallInput;
-use super::{Plan, groups, keys, policies, users};
+use super::response::Plan;
+use super::{groups, keys, policies, users};
 
 /// How the body of a call is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::input::{CallInput, checked_access_key, checked_secret, is_disabled, object, status};
-use super::{CallResponse, Plan, not_implemented};
+use super::response::{CallResponse, Plan, not_implemented};
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]

@@ -1,0 +1,28 @@
+//! The results of the handlers.
+
+use cairn_gateway_protocol::error::{Code, S3Error};
+use cairn_storage_api::meta::RootCommand;
+
+/// The response to a call.
+#[derive(Debug, PartialEq)]
+pub enum CallResponse {
+    /// 200, without a body.
+    Done,
+    /// 204.
+    NoContent,
+    /// 200, with this JSON as the body.
+    Plain(String),
+    /// 200, with this JSON encrypted with the caller's secret key.
+    Sealed(String),
+}
+
+/// A handler's result: the commands to apply, in order, and the response. Each command was validated against the user
+/// table, so only a concurrent change can leave them partly applied.
+pub(crate) struct Plan {
+    pub commands: Vec<RootCommand>,
+    pub said: CallResponse,
+}
+
+pub(crate) fn not_implemented(what: &str) -> S3Error {
+    S3Error::with(Code::NotImplemented, format!("Cairn does not implement {what}."))
+}
