@@ -70,7 +70,7 @@ const REGROUPED_TARGETS: &[(&str, &str)] = &[
     ("cairn_gateway_admin::identities", "cairn_gateway_iam::identities"),
     ("cairn_gateway_admin::minio", "cairn_gateway_minio"),
     ("cairn_gateway_admin::sts", "cairn_gateway_iam::sts"),
-    ("cairn_storage::node", "cairn_storage_node"),
+    ("cairn_storage::node", "cairn_storage_node::node"),
 ];
 
 /// Rewrites `RUST_LOG` directives so that they select the same messages as in earlier releases.
@@ -187,10 +187,13 @@ mod tests {
         for (directives, added) in [
             ("info,cairn=debug,cairn_gateway=debug,cairn_storage=debug", ""),
             ("cairn::serve=debug", "cairn::startup::serve=debug,"),
-            ("cairn_storage::node::disk[span]=off", "cairn_storage_node::disk[span]=off,"),
+            ("cairn_storage::node::disk[span]=off", "cairn_storage_node::node::disk[span]=off,"),
             ("cairn_gateway_admin::api::restore", "cairn_gateway_maintenance::restore::cluster,"),
             ("cairn_gateway::iam=off", "cairn_gateway_iam::iam=off,cairn_gateway_admin::iam=off,"),
-            ("cairn_storage::node=off,cairn_storage::=debug", "cairn_storage_node=debug,cairn_storage_node=off,"),
+            (
+                "cairn_storage::node=off,cairn_storage::=debug",
+                "cairn_storage_node::node=debug,cairn_storage_node::node=off,",
+            ),
         ] {
             assert_eq!(with_current_targets(directives), format!("{added}{directives}"));
         }

@@ -61,7 +61,7 @@ FAULTS = [
     ),
     Fault(
         "firewalled-leader",
-        "storage/node/src/reachability.rs",
+        "storage/node/src/node/reachability.rs",
         "hand_over(&inner, &map, &links).await;",
         "if !PLANTED { OLD }",
         "availability:",

@@ -17,8 +17,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::View;
-use crate::groups::PeerGroups;
-use crate::{heartbeat, level, report};
+use crate::node::groups::PeerGroups;
+use crate::node::{heartbeat, level, report};
 
 impl Backend for View {
     fn meta(&self) -> Arc<dyn MetaService> {

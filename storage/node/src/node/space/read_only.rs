@@ -20,9 +20,9 @@ use std::time::Duration;
 use cairn_storage_api::cluster::failure::{DiskFailure, FailureKind};
 use cairn_storage_base::{ballast, runtime};
 
-use crate::disk::LocalDisk;
-use crate::inner::Inner;
-use crate::metadata_dir::MetadataVolume;
+use crate::node::disk::LocalDisk;
+use crate::node::inner::Inner;
+use crate::node::metadata_dir::MetadataVolume;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_secs(9);

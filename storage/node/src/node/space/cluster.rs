@@ -7,7 +7,7 @@ use cairn_storage_api::cluster::space::{DiskSpace, Spaces};
 use cairn_storage_api::status::Overview;
 use tokio::time::Instant;
 
-use crate::inner::Inner;
+use crate::node::inner::Inner;
 
 /// How long fetched figures are used, for each started [`NODES_PER_LIFETIME`] nodes.
 const LIFETIME: Duration = Duration::from_secs(2);

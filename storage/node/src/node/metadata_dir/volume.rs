@@ -14,7 +14,7 @@ use metrics::{Gauge, gauge};
 use parking_lot::Mutex;
 
 use super::{MetadataDir, link};
-use crate::reserve::Reserve;
+use crate::node::reserve::Reserve;
 
 /// How often a directory in use counts a further opening. A snapshot of its volume would otherwise pass as current until
 /// the next start, and undo votes and acknowledged writes.

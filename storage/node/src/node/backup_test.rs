@@ -15,9 +15,9 @@ use cairn_storage_net::remote;
 use cairn_storage_net::wire::Protocol;
 use tempfile::TempDir;
 
-use crate::tests::{eventually, options, start};
-use crate::voters_tests::wait_until_voters_settle;
-use crate::{Node, NodeOptions};
+use crate::node::tests::{eventually, options, start};
+use crate::node::voters_tests::wait_until_voters_settle;
+use crate::node::{Node, NodeOptions};
 
 const BUCKET: BucketId = BucketId(1);
 

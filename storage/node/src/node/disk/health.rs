@@ -14,7 +14,7 @@ use cairn_storage_base::descriptors;
 use cairn_storage_net::cluster::identity::{self, Found};
 
 use super::LocalDisk;
-use crate::metadata_dir::{MetadataVolume, database_failure, failure_of};
+use crate::node::metadata_dir::{MetadataVolume, database_failure, failure_of};
 
 /// A disk's failure, with the kind of the RocksDB error that caused it.
 pub struct ClassifiedFailure {

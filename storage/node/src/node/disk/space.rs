@@ -7,7 +7,7 @@ use cairn_storage_api::cluster::space::DiskSpace;
 use cairn_storage_chunk::Usage;
 
 use super::LocalDisk;
-use crate::metadata_dir::MetadataVolume;
+use crate::node::metadata_dir::MetadataVolume;
 
 impl LocalDisk {
     /// Returns the data directory's reserve. It grows with the volume, as other nodes assume. It shrinks only when the

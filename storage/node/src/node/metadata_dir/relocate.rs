@@ -20,7 +20,7 @@ use cairn_storage_net::cluster::{Identity, directory};
 
 use super::link::{self, IDENTITY_FILE, LINK_FILE, Link};
 use super::{FEATURE, INDEX, META, MetadataDir, failure_of, with_advice};
-use crate::restoring::RESTORING_FILE;
+use crate::node::restoring::RESTORING_FILE;
 
 /// The bytes that must stay free for each disk after a move, so that its databases can open.
 const SPACE_TO_OPEN: u64 = 16 << 20;

@@ -16,9 +16,9 @@ use cairn_storage_net::cluster::identity::{self, Found};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use crate::metadata_dir::MetadataDir;
-use crate::reserve::Reserve;
-use crate::stage::{StageObserver, StartStage};
+use crate::node::metadata_dir::MetadataDir;
+use crate::node::reserve::Reserve;
+use crate::node::stage::{StageObserver, StartStage};
 
 /// How long another program gets to take the space of a trial.
 const TRIAL_TIME: Duration = Duration::from_millis(500);

@@ -4,7 +4,7 @@ use cairn_storage_base::types::Levels;
 use cairn_storage_net::cluster::{Founding, claim};
 
 use super::*;
-use crate::metadata_dir::volume::{MetadataVolume, RENEWAL_INTERVAL};
+use crate::node::metadata_dir::volume::{MetadataVolume, RENEWAL_INTERVAL};
 
 /// Returns a disk with stand-ins for its databases, and two empty destinations.
 fn disk_at(level: Level) -> (tempfile::TempDir, [PathBuf; 3]) {

@@ -10,10 +10,10 @@ use cairn_storage_net::cluster::{Claim, Directory, Founding, claim};
 use cairn_storage_raft::{Salvaged, knowledge};
 use futures::future::BoxFuture;
 
-use crate::disk::Memory;
-use crate::metadata_dir::MetadataDir;
-use crate::options::NodeOptions;
-use crate::{blocking, rollback, store};
+use crate::node::disk::Memory;
+use crate::node::metadata_dir::MetadataDir;
+use crate::node::options::NodeOptions;
+use crate::node::{blocking, rollback, store};
 
 /// The result of salvaging one disk's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]

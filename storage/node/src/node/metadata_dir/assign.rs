@@ -10,7 +10,7 @@ use cairn_storage_net::remote::Remote;
 
 use super::link::{self, LINK_FILE, Link};
 use super::{FEATURE, META, MetadataDir, failure_of, with_advice};
-use crate::options::NodeOptions;
+use crate::node::options::NodeOptions;
 
 /// Checks, without writing, that the node can keep its metadata where the settings say.
 pub fn check_settings(options: &NodeOptions) -> Result<(), StartError> {

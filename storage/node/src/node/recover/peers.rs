@@ -18,7 +18,7 @@ use cairn_storage_raft::remote_log_position;
 use futures::future::join_all;
 
 use super::refusal;
-use crate::join::Transport;
+use crate::node::join::Transport;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 

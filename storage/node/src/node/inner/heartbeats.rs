@@ -11,7 +11,7 @@ use cairn_storage_net::wire::beat::Beat;
 use cairn_storage_net::wire::{Hello, Stale};
 
 use super::Inner;
-use crate::disk::LocalDisk;
+use crate::node::disk::LocalDisk;
 
 /// How many relays are asked for their overview, one after the other.
 const OVERVIEW_ATTEMPTS: usize = 2;
