@@ -85,19 +85,19 @@ fn statement(at: Located, rules: Rules) -> Result<Statement, Fault> {
         _ => Err(format!("{text:?} is neither \"Allow\" nor \"Deny\"")),
     })?;
     let principals = principals(&mut fields, effect, rules.kind)?;
-    let (not, at) = fields.require_one("Action", "NotAction")?;
-    let (any_of, without_resource) = actions(at)?;
+    let NegatableElement { not, at } = fields.require_one("Action", "NotAction")?;
+    let ParsedActions { patterns: any_of, may_omit_resource } = actions(at)?;
     let actions = Patterns { not, any_of };
     let resources = match fields.take_one("Resource", "NotResource")? {
         Some(_) if rules.kind == Kind::Trust => {
             return Err(fields.place.fault("has a Resource, which is not allowed in a trust policy"));
         }
         None if rules.kind == Kind::Trust => Patterns { not: false, any_of: [ArnPattern::Any].into() },
-        Some((not, at)) => {
+        Some(NegatableElement { not, at }) => {
             let read = |text: String| ArnPattern::parse_resource(&text, rules.variables);
             Patterns { not, any_of: texts(at, read)? }
         }
-        None if without_resource && !not && rules.kind != Kind::Bucket => {
+        None if may_omit_resource && !not && rules.kind != Kind::Bucket => {
             Patterns { not: false, any_of: [ArnPattern::Any].into() }
         }
         None => return Err(fields.place.fault("has neither Resource nor NotResource")),
@@ -118,7 +118,7 @@ fn read_sid(sid: String, kind: Kind) -> Result<Box<str>, String> {
 }
 
 fn principals(fields: &mut Fields, effect: Effect, kind: Kind) -> Result<Option<Principals>, Fault> {
-    let Some((not, at)) = fields.take_one("Principal", "NotPrincipal")? else {
+    let Some(NegatableElement { not, at }) = fields.take_one("Principal", "NotPrincipal")? else {
         return match kind {
             Kind::Bucket | Kind::Trust => Err(fields.place.fault("has neither Principal nor NotPrincipal")),
             Kind::Identity | Kind::Session => Ok(None),
@@ -153,18 +153,23 @@ fn named((kind, at): (String, Located)) -> Result<Vec<Named>, Fault> {
     at.items()?.into_iter().map(|at| at.text()?.read(|name| Named::parse(&kind, &name))).collect()
 }
 
-/// Returns the action patterns, and whether all are `admin:` or `kms:` actions. A statement with only those may omit
-/// `Resource`, because Cairn's admin actions have no resources, and policies migrated from MinIO name none.
-fn actions(at: Located) -> Result<(Box<[Glob]>, bool), Fault> {
-    let mut without_resource = true;
+struct ParsedActions {
+    patterns: Box<[Glob]>,
+    /// Whether all are `admin:` or `kms:` actions. Cairn's admin actions have no resources, and policies migrated from
+    /// MinIO name none.
+    may_omit_resource: bool,
+}
+
+fn actions(at: Located) -> Result<ParsedActions, Fault> {
+    let mut may_omit_resource = true;
     let mut patterns = Vec::new();
     for at in at.items()? {
         patterns.push(at.text()?.read(|text| {
-            without_resource &= text.starts_with("admin:") || text.starts_with("kms:");
+            may_omit_resource &= text.starts_with("admin:") || text.starts_with("kms:");
             action(&text)
         })?);
     }
-    Ok((patterns.into(), without_resource))
+    Ok(ParsedActions { patterns: patterns.into(), may_omit_resource })
 }
 
 /// Parses an action pattern: `*`, or `service:name`, where the name may have wildcards.
@@ -212,6 +217,12 @@ fn texts<T>(at: Located, read: impl Fn(String) -> Result<T, String>) -> Result<B
     at.items()?.into_iter().map(|at| at.text()?.read(&read)).collect()
 }
 
+/// An element such as `Action`, or its negation such as `NotAction`.
+struct NegatableElement {
+    not: bool,
+    at: Located,
+}
+
 /// The fields of a JSON object, checked to have only known names.
 struct Fields {
     place: JsonPath,
@@ -237,16 +248,16 @@ impl Fields {
         self.take(name).ok_or_else(|| self.place.fault(format!("has no {name}")))
     }
 
-    /// Takes an element or its negation, and returns whether it was the negation. Having both is an error.
-    fn take_one(&mut self, name: &str, not_name: &str) -> Result<Option<(bool, Located)>, Fault> {
+    /// Takes an element or its negation. Having both is an error.
+    fn take_one(&mut self, name: &str, not_name: &str) -> Result<Option<NegatableElement>, Fault> {
         match (self.take(name), self.take(not_name)) {
             (Some(_), Some(_)) => Err(self.place.fault(format!("has both {name} and {not_name}"))),
-            (Some(at), None) => Ok(Some((false, at))),
-            (None, not) => Ok(not.map(|at| (true, at))),
+            (Some(at), None) => Ok(Some(NegatableElement { not: false, at })),
+            (None, not) => Ok(not.map(|at| NegatableElement { not: true, at })),
         }
     }
 
-    fn require_one(&mut self, name: &str, not_name: &str) -> Result<(bool, Located), Fault> {
+    fn require_one(&mut self, name: &str, not_name: &str) -> Result<NegatableElement, Fault> {
         self.take_one(name, not_name)?.ok_or_else(|| self.place.fault(format!("has neither {name} nor {not_name}")))
     }
 }

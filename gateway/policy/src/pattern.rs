@@ -197,7 +197,7 @@ impl Pattern {
     /// Returns the text before the first wildcard or variable.
     pub(super) fn literal_prefix(&self) -> String {
         let literal = |atom: Atom| if let Atom::Char(char) = atom { Some(char) } else { None };
-        self.widest().0.into_iter().map_while(literal).collect()
+        self.widest().into_iter().map_while(literal).collect()
     }
 
     /// The condition keys that the variables refer to.
@@ -222,16 +222,16 @@ impl Pattern {
         self.reached(start).contains(&true)
     }
 
-    /// Returns the pattern with a `*` in place of each variable, and whether the pattern ignores case.
-    fn widest(&self) -> (Vec<Atom>, bool) {
+    /// Returns the pattern with a `*` in place of each variable.
+    fn widest(&self) -> Vec<Atom> {
         match self {
-            Self::Fixed(glob) => (Atom::decode(&glob.code).collect(), glob.ignore_case),
-            Self::Template { code, ignore_case } => {
+            Self::Fixed(glob) => Atom::decode(&glob.code).collect(),
+            Self::Template { code, .. } => {
                 let widened = parts(code).flat_map(|part| match part {
                     Part::Fixed(code) => Atom::decode(code),
                     Part::Variable { .. } => Atom::decode(&[MANY]),
                 });
-                (widened.collect(), *ignore_case)
+                widened.collect()
             }
         }
     }
@@ -239,7 +239,8 @@ impl Pattern {
     /// Returns, for each position in the pattern including its end, whether matching all of `text` can stop at that
     /// position. Variables count as `*`.
     fn reached(&self, text: &str) -> Vec<bool> {
-        let (atoms, ignore_case) = self.widest();
+        let atoms = self.widest();
+        let (Self::Fixed(Glob { ignore_case, .. }) | Self::Template { ignore_case, .. }) = *self;
         let skip = |mut reached: Vec<bool>| {
             for (at, atom) in atoms.iter().enumerate() {
                 if *atom == Atom::Many && reached[at] {

@@ -14,7 +14,7 @@ use cairn_storage_api::meta::record::VersionRecord;
 use cairn_storage_api::seal::Keyring;
 use http::{HeaderMap, HeaderValue};
 
-use super::{Opened, Sealing, data_key};
+use super::{ClientEncryptionChoice, Opened, Sealing, data_key};
 
 /// The data key, if any, of an object whose annotations are read or written.
 pub struct Annotated(Option<DataKey>);
@@ -45,7 +45,7 @@ impl Annotated {
     pub async fn sealing(&self, access: &Access) -> Result<Sealing, S3Error> {
         let Some(key) = &self.0 else { return Sealing::of_copy(access).await };
         let by = SealedBy::Object { tells_md5: key.tells_md5() };
-        Sealing::by(access, by, Sealer::from(keyring(key)?), None, (false, false))
+        Sealing::by(access, by, Sealer::from(keyring(key)?), None, ClientEncryptionChoice::default())
     }
 
     /// Decrypts one of the object's annotations.

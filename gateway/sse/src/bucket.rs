@@ -135,9 +135,11 @@ impl From<InheritError> for S3Error {
 /// # Errors
 /// See [`InheritError`].
 pub fn inherit_keys(
-    (opening, from): (&Keyring, BucketId),
+    opening: &Keyring,
+    from: BucketId,
     kept: &Bytes,
-    (sealing, to): (&Keyring, BucketId),
+    sealing: &Keyring,
+    to: BucketId,
 ) -> Result<Bytes, InheritError> {
     let stored = decode(kept);
     if stored.len() > MAX_INHERITED_KEYS {
@@ -236,13 +238,13 @@ mod tests {
         let of_source = Keyring::of_secrets([&key[..]]).unwrap();
         let kept = encode(&[seal(&old, source, &key).unwrap()]);
 
-        let inherited = inherit_keys((&old, source), &kept, (&new, BUCKET)).unwrap();
+        let inherited = inherit_keys(&old, source, &kept, &new, BUCKET).unwrap();
         let keys = opened(&new, &inherited).unwrap();
         assert_eq!(*keys.open("", &of_source.seal("", b"x").unwrap()).unwrap(), b"x");
         assert!(of_source.open("", &keys.seal("", b"y").unwrap()).is_err());
 
-        assert_eq!(inherit_keys((&new, source), &kept, (&new, BUCKET)), Err(InheritError::Seal(SealError::OtherKey)));
+        assert_eq!(inherit_keys(&new, source, &kept, &new, BUCKET), Err(InheritError::Seal(SealError::OtherKey)));
         let many = encode(&vec![seal(&old, source, &key).unwrap(); MAX_INHERITED_KEYS + 1]);
-        assert_eq!(inherit_keys((&old, source), &many, (&new, BUCKET)), Err(InheritError::TooManyKeys));
+        assert_eq!(inherit_keys(&old, source, &many, &new, BUCKET), Err(InheritError::TooManyKeys));
     }
 }

@@ -46,22 +46,27 @@ async fn check_group(gateway: &Gateway, client: &Client, group: GroupId) {
         let Ok((bucket, key)) = result else { continue };
         let mut check = gateway.bucket_key_check();
         check.unchecked.remove(&(group, bucket));
-        match key.and_then(|(_, stored)| master_key_id(&stored)).filter(|id| !own_ids.contains(id)) {
+        match key.and_then(|stored| master_key_id(&stored.sealed_keys)).filter(|id| !own_ids.contains(id)) {
             Some(id) => check.locked.insert((group, bucket), id),
             None => check.locked.remove(&(group, bucket)),
         };
     }
 }
 
-/// A bucket's settings epoch, or `None` if it is deleted but retained, and its encrypted key.
-pub type StoredKey = (Option<u64>, Bytes);
+/// A bucket's sealed encryption keys, as its metadata group stores them.
+pub struct StoredBucketKeys {
+    /// The bucket's settings epoch, or `None` if the bucket is deleted but retained.
+    pub epoch: Option<u64>,
+    /// The value of `Setting::Keys`.
+    pub sealed_keys: Bytes,
+}
 
 /// Returns a bucket's key, unless the key or the bucket is gone for good.
 pub async fn key_of(
     client: &Client,
     group: GroupId,
     bucket: BucketId,
-) -> Result<(BucketId, Option<StoredKey>), S3Error> {
+) -> Result<(BucketId, Option<StoredBucketKeys>), S3Error> {
     let mut settings = client.read(group, queries::BucketSettings { bucket }).await?;
     if settings.epoch.is_none() && client.level() >= Level::V5 {
         settings = match client.read(group, queries::DeletedBucket { bucket }).await? {
@@ -70,5 +75,8 @@ pub async fn key_of(
             None => client.read(group, queries::BucketSettings { bucket }).await?,
         };
     }
-    Ok((bucket, settings.get(Setting::Keys).map(|key| (settings.epoch, key.clone()))))
+    Ok((
+        bucket,
+        settings.get(Setting::Keys).map(|key| StoredBucketKeys { epoch: settings.epoch, sealed_keys: key.clone() }),
+    ))
 }

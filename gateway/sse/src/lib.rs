@@ -58,10 +58,22 @@ pub struct Sealing {
     data_key: Bytes,
     /// The object's bucket. With SSE-S3, the bucket's key encrypts the data key.
     bucket: BucketId,
-    /// Whether the client requested encryption, and whether it named a KMS key; see [`StoredEncryption::asked`].
-    asked: (bool, bool),
+    client_choice: ClientEncryptionChoice,
     /// The bucket's default encryption, if it applied because the request specified none.
     default: Option<Kind>,
+}
+
+/// How much of an object's encryption the client chose. Policies can test both; see [`StoredEncryption::asked`].
+#[derive(Clone, Copy, Default)]
+struct ClientEncryptionChoice {
+    requests_encryption: bool,
+    names_kms_key: bool,
+}
+
+impl ClientEncryptionChoice {
+    fn from_headers(headers: &HeaderMap) -> Self {
+        Self { requests_encryption: is_asked_for(headers), names_kms_key: headers.contains_key(KEY_ID) }
+    }
 }
 
 impl Sealing {
@@ -96,7 +108,7 @@ impl Sealing {
             Some(customer) => customer.keyring()?.into(),
             None => data_key::sealer(&by, access).await?,
         };
-        Self::by(access, by, sealer, default, (is_asked_for(headers), headers.contains_key(KEY_ID))).map(Some)
+        Self::by(access, by, sealer, default, ClientEncryptionChoice::from_headers(headers)).map(Some)
     }
 
     /// Returns SSE-S3 encryption, for a copy of an encrypted object when no encryption is specified.
@@ -104,7 +116,8 @@ impl Sealing {
     /// # Errors
     /// `ServiceUnavailable` if the master key is unavailable.
     pub async fn of_copy(access: &Access) -> Result<Self, S3Error> {
-        Self::by(access, SealedBy::Bucket, data_key::sealer(&SealedBy::Bucket, access).await?, None, (false, false))
+        let sealer = data_key::sealer(&SealedBy::Bucket, access).await?;
+        Self::by(access, SealedBy::Bucket, sealer, None, ClientEncryptionChoice::default())
     }
 
     fn by(
@@ -112,11 +125,11 @@ impl Sealing {
         by: SealedBy,
         sealer: Sealer,
         default: Option<Kind>,
-        asked: (bool, bool),
+        client_choice: ClientEncryptionChoice,
     ) -> Result<Self, S3Error> {
         let key = DataKey::random(by.tells_md5()).ok_or(Code::InternalError)?;
         let data_key = sealer.seal(&by, &key)?;
-        Ok(Self { by, key, sealer, data_key, bucket: access.found().entry.id, asked, default })
+        Ok(Self { by, key, sealer, data_key, bucket: access.found().entry.id, client_choice, default })
     }
 
     pub fn key(&self) -> DataKey {
@@ -137,12 +150,13 @@ impl Sealing {
     pub fn share(&self, metadata: &Attributes, source: &Opened) -> Result<Attributes, S3Error> {
         let key = source.key.as_ref().ok_or(Code::InternalError)?;
         let data_key = self.sealer.seal(&self.by, key)?;
-        self.attributes((key, data_key), metadata, source.seal)
+        self.attributes(key, data_key, metadata, source.seal)
     }
 
     fn attributes(
         &self,
-        (key, data_key): (&DataKey, Bytes),
+        key: &DataKey,
+        data_key: Bytes,
         metadata: &Attributes,
         seal: Option<Seal>,
     ) -> Result<Attributes, S3Error> {
@@ -151,7 +165,7 @@ impl Sealing {
         let attributes = key.seal_apart(metadata).ok_or(Code::InternalError)?.into();
         let kept = StoredEncryption {
             by: self.by.clone(),
-            asked: self.asked,
+            asked: (self.client_choice.requests_encryption, self.client_choice.names_kms_key),
             tells_md5: key.tells_md5(),
             data_key,
             seal,
@@ -194,7 +208,7 @@ impl Sealing {
 /// `MetadataTooLarge`.
 pub fn kept(sealing: Option<&Sealing>, metadata: Attributes, seal: Option<Seal>) -> Result<Attributes, S3Error> {
     match sealing {
-        Some(sealing) => sealing.attributes((&sealing.key, sealing.data_key.clone()), &metadata, seal),
+        Some(sealing) => sealing.attributes(&sealing.key, sealing.data_key.clone(), &metadata, seal),
         None => Ok(metadata),
     }
 }
@@ -233,7 +247,9 @@ pub fn holds(access: &Access, sealing: Option<&Sealing>) -> bool {
     let default = default_of(access, &found);
     match sealing {
         None => default.is_none(),
-        Some(sealing) => (sealing.asked.0 || sealing.default == default) && sealing.holds(access),
+        Some(sealing) => {
+            (sealing.client_choice.requests_encryption || sealing.default == default) && sealing.holds(access)
+        }
     }
 }
 

@@ -93,7 +93,7 @@ async fn create_in_group(source: &Access, pass: Pass, entry: &DirectoryEntry, st
     // These settings are newer than the pin, so they have the keys of all its objects.
     let from = source.settings().await?;
     let keyring = &gateway.settings().keyring;
-    let keys = from.keys.as_ref().map(|keys| inherit_keys((keyring, from.entry.id), keys, (keyring, entry.id)));
+    let keys = from.keys.as_ref().map(|keys| inherit_keys(keyring, from.entry.id, keys, keyring, entry.id));
     let settings = [
         (Setting::OwnershipControls, gateway.settings().object_ownership.encode()),
         (Setting::Encryption, from.encryption.as_ref().map(|default| default.encode()).transpose()?),

@@ -2,7 +2,7 @@
 //! key other than this gateway's first (current) one.
 
 use cairn_gateway_protocol::error::{Code, S3Error, unexpected_rejection};
-use cairn_gateway_sse::key_check::key_of;
+use cairn_gateway_sse::key_check::{StoredBucketKeys, key_of};
 use cairn_gateway_sse::{Resealed, reseal};
 use cairn_storage_api::client::Client;
 use cairn_storage_api::meta::history::HistoryCommand;
@@ -38,7 +38,7 @@ pub async fn rotate(client: &Client, keyring: &Keyring, replaces_lost: bool) -> 
         let kept = futures::stream::iter(buckets).map(|bucket| key_of(client, group, bucket));
         let mut kept = kept.buffered(CONCURRENT_QUERIES);
         while let Some((bucket, key)) = kept.try_next().await? {
-            let Some((epoch, old)) = key else { continue };
+            let Some(StoredBucketKeys { epoch, sealed_keys: old }) = key else { continue };
             let Resealed { value, is_locked } = reseal(keyring, bucket, &old, replaces_lost).map_err(|error| {
                 S3Error::with(Code::InternalError, format!("The bucket keys cannot be sealed: {error}."))
             })?;

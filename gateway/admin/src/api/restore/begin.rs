@@ -102,7 +102,7 @@ fn settings(
     let mut settings = vec![(Setting::Fork, progress.encode()?)];
     for (setting, value) in &wanted.settings {
         let value = match setting {
-            Setting::Keys => inherit_keys((opening, wanted.id), value, (sealing, id)).map_err(locked)?,
+            Setting::Keys => inherit_keys(opening, wanted.id, value, sealing, id).map_err(locked)?,
             _ if Restored::of(*setting) == Restored::AtBegin => value.clone(),
             _ => return Err(S3Error::with(Code::InvalidArgument, "A restore cannot begin with one of the settings.")),
         };
