@@ -61,11 +61,15 @@ pub mod events {
 /// Authorization.
 pub mod gate {
     pub use cairn_gateway_core::bucket::{Bucket, grants};
+    #[allow(deprecated)]
+    pub use cairn_gateway_core::deprecated::{
+        admit_listener_to_object, admit_to_federation, admit_to_identities, admit_to_role, admit_to_target, explain,
+    };
     pub use cairn_gateway_core::gate::{
         Access, CLAIMS, Explained, Pass, PolicyOutcome, Reach, Rehearsal, abac, admit_by_minio, admit_listener,
-        admit_listener_to_all, admit_listener_to_object, admit_to_admin, admit_to_buckets, admit_to_entry,
-        admit_to_federation, admit_to_grants, admit_to_identities, admit_to_new_bucket, admit_to_role,
-        admit_to_session, admit_to_source, admit_to_table, admit_to_target, bucket_for_browsers, explain,
+        admit_listener_to_all, admit_to_admin, admit_to_buckets, admit_to_entry, admit_to_grants, admit_to_new_bucket,
+        admit_to_session, admit_to_source, admit_to_table, authorize_assume_role, authorize_delivery_target,
+        authorize_event_object, authorize_federation_token, authorize_iam_action, bucket_for_browsers, explain_access,
         is_confidential, is_key, is_key_of_trust, would,
     };
     pub use cairn_gateway_core::identity::{

@@ -125,7 +125,7 @@ impl Selection {
         let (mut denied, mut first) = (0, None);
         let mut check = |object: Entry| {
             let etag = is_conditional.then_some(object.etag.as_str());
-            if access.allow_if("s3:DeleteObject", (&object.key, &Version::Current), etag).is_err() {
+            if access.authorize_batch_entry_if_match("s3:DeleteObject", &object.key, &Version::Current, etag).is_err() {
                 denied += 1;
                 first.get_or_insert(object.key);
             }

@@ -5,9 +5,10 @@
 
 pub mod audit;
 pub mod bucket;
-mod budget;
 mod cache;
 pub mod claims;
+#[doc(hidden)]
+pub mod deprecated;
 pub mod encryption;
 pub mod faults;
 pub mod gate;

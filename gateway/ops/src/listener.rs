@@ -304,7 +304,7 @@ async fn notice(gateway: &Gateway, request: &Request, event: Event) -> Notificat
     let look_up = async {
         event.object?;
         let version = event.version.map_or(Version::Current, |id| Version::Id(id.to_string()));
-        let access = gate::admit_listener_to_object(gateway, request, (&event.bucket, &event.key), version);
+        let access = gate::authorize_event_object(gateway, request, &event.bucket, &event.key, version);
         let access = access.await.ok()?;
         let (_, object) = group::get(&access, Wanted::Nothing).await.ok()?;
         Some(sse::open_metadata(&access, object, None).await.ok()?.record)

@@ -96,111 +96,190 @@ pub enum Source {
 
 /// Decides a request. `acl` returns whether an ACL allows the request, and is called only if the decision depends on
 /// it.
-pub fn decide<'a>(asked: &Asked, grounds: &PolicySet<'a>, acl: impl FnOnce() -> bool) -> Decision<'a> {
-    let (allowed, because) = match evaluate(asked, grounds, acl) {
-        Ok(because) => (true, because),
-        Err(because) => (false, because),
-    };
-    Decision { allowed, because }
+pub fn decide<'a>(request: &Asked, policies: &PolicySet<'a>, acl: impl FnOnce() -> bool) -> Decision<'a> {
+    decide_with_grants(request, policies, || acl().then_some(Because::Acl))
+}
+
+/// Decides a request. `find_grant` returns the permission outside policies that allows the request, such as an ACL, and
+/// is called only if the decision depends on it.
+pub fn decide_with_grants<'a>(
+    request: &Asked,
+    policies: &PolicySet<'a>,
+    find_grant: impl FnOnce() -> Option<Because<'a>>,
+) -> Decision<'a> {
+    match evaluate(request, policies, find_grant) {
+        Ok(because) => Decision { allowed: true, because },
+        Err(because) => Decision { allowed: false, because },
+    }
 }
 
 /// Returns the reason for allowing the request as `Ok`, or the reason for denying it as `Err`.
 fn evaluate<'a>(
-    asked: &Asked,
-    grounds: &PolicySet<'a>,
-    acl: impl FnOnce() -> bool,
+    request: &Asked,
+    policies: &PolicySet<'a>,
+    find_grant: impl FnOnce() -> Option<Because<'a>>,
 ) -> Result<Because<'a>, Because<'a>> {
-    let caller = asked.principal;
-    let same_account =
-        caller.account().is_some() && grounds.owner.is_none_or(|owner| caller.account() == Some(owner.account));
-    let is_root = matches!(caller, Principal::Root(_));
-    let owns = same_account && grounds.owner.is_some_and(|owner| caller.is_canonical(owner.canonical_id));
-    let by_key = matches!(caller, Principal::User(of) | Principal::Root(of) if !of.in_session);
-    let never_locked_out = by_key && (same_account && is_root || owns);
+    let caller = request.principal;
+    let standing = CallerStanding::new(caller, policies.owner);
 
-    // Check for every explicit Deny before considering any Allow.
-    let own = match caller {
-        Principal::User(_) | Principal::Session(_) => own_policies(asked, grounds)?,
-        Principal::Anonymous | Principal::Root(_) | Principal::Service(_) | Principal::Federated(_) => None,
-    };
-    let narrowed = narrowing(asked, grounds.narrowing)?;
-    let by_bucket = match grounds.bucket.map_or(Verdict::Silent, |policy| policy.evaluate(asked)) {
-        Verdict::Deny(_) if never_locked_out && manages_bucket_policy(asked.action) => None,
-        Verdict::Deny(statement) => return Err(Because::Denies(Source::Bucket, statement)),
-        Verdict::Allow(statement) => Some(statement),
-        Verdict::Silent => None,
-    };
-    let bucket_allows = |statement| Because::Allows(Source::Bucket, statement);
+    // 1. An explicit Deny in any policy ends the evaluation.
+    let identity_allow = evaluate_identity_policies(request, policies)?;
+    let blocking_layer = evaluate_narrowing_layers(request, policies.narrowing)?;
+    let bucket_allow = evaluate_bucket_policy(request, policies.bucket, standing)?;
 
-    if same_account
-        && matches!(caller, Principal::Session(_))
-        && let Some(statement) = by_bucket
-        && matches!(statement.grantee, Grantee::Caller | Grantee::Everyone)
-    {
-        return Ok(bucket_allows(statement));
-    }
-    let because = if same_account {
-        let named = by_bucket.filter(|statement| statement.grantee != Grantee::Account).map(bucket_allows);
-        match own.or(named) {
-            _ if is_root => Because::Root,
-            _ if owns => Because::Owner,
-            Some(because) => because,
-            None if acl() => Because::Acl,
-            None => return Err(Because::Nothing),
-        }
+    // 2 and 3. The request needs one permission within an account, and two across accounts.
+    let reason = if standing == CallerStanding::Outsider {
+        require_both_accounts(caller, identity_allow, bucket_allow.map(cite_bucket_policy).or_else(find_grant))?
+    } else if let Some(statement) = bucket_allow.filter(|statement| allows_session_directly(caller, statement)) {
+        // Session policies do not restrict this permission.
+        return Ok(cite_bucket_policy(statement));
     } else {
-        let theirs = by_bucket.map(bucket_allows).or_else(|| acl().then_some(Because::Acl));
-        let needs_own = matches!(caller, Principal::User(_) | Principal::Session(_));
-        match (theirs, own) {
-            (Some(because), own) if own.is_some() || !needs_own => because,
-            (Some(_), _) => return Err(Because::OwnAccount),
-            (None, Some(_)) => return Err(Because::OtherAccount),
-            (None, None) => return Err(Because::Nothing),
-        }
+        find_permission_in_account(standing, identity_allow, bucket_allow)
+            .or_else(find_grant)
+            .ok_or(Because::Nothing)?
     };
-    narrowed.map_or(Ok(because), |layer| Err(Because::Narrowed(layer)))
+
+    // 4. The policies of the access key and the session must allow it too.
+    blocking_layer.map_or(Ok(reason), |layer| Err(Because::Narrowed(layer)))
+}
+
+/// How the caller is related to the owner of the resource.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallerStanding {
+    /// The root user of the owner's account.
+    Root,
+    Owner,
+    /// Another user or session of the owner's account.
+    SameAccount,
+    /// A caller of another account, or of none.
+    Outsider,
+}
+
+impl CallerStanding {
+    fn new(caller: &Principal, owner: Option<Owner<'_>>) -> Self {
+        let is_in_account = caller.account().is_some_and(|account| owner.is_none_or(|owner| owner.account == account));
+        if !is_in_account {
+            Self::Outsider
+        } else if matches!(caller, Principal::Root(_)) {
+            Self::Root
+        } else if owner.is_some_and(|owner| caller.is_canonical(owner.canonical_id)) {
+            Self::Owner
+        } else {
+            Self::SameAccount
+        }
+    }
 }
 
 /// Returns the first Allow in the policies of the user and its IAM groups, or any Deny as `Err`.
-fn own_policies<'a>(asked: &Asked, grounds: &PolicySet<'a>) -> Result<Option<Because<'a>>, Because<'a>> {
-    let users = grounds.user.iter().enumerate().map(|(index, policy)| (Source::User(index), policy));
-    let groups = grounds.groups.iter().enumerate().map(|(index, policy)| (Source::Group(index), policy));
-    first_allow(asked, users.chain(groups))
+fn evaluate_identity_policies<'a>(
+    request: &Asked,
+    policies: &PolicySet<'a>,
+) -> Result<Option<Because<'a>>, Because<'a>> {
+    if !has_identity_policies(request.principal) {
+        return Ok(None);
+    }
+    let user = policies.user.iter().enumerate().map(|(index, policy)| (Source::User(index), policy));
+    let groups = policies.groups.iter().enumerate().map(|(index, policy)| (Source::Group(index), policy));
+    find_first_allow(request, user.chain(groups))
+}
+
+fn has_identity_policies(caller: &Principal) -> bool {
+    match caller {
+        Principal::User(_) | Principal::Session(_) => true,
+        Principal::Anonymous | Principal::Root(_) | Principal::Service(_) | Principal::Federated(_) => false,
+    }
 }
 
 /// Returns the index of the first layer of access key or session policies that does not allow the request, or any Deny
 /// as `Err`.
-fn narrowing<'a>(asked: &Asked, layers: &'a [Vec<Arc<Policy>>]) -> Result<Option<usize>, Because<'a>> {
-    let mut silent = None;
+fn evaluate_narrowing_layers<'a>(
+    request: &Asked,
+    layers: &'a [Vec<Arc<Policy>>],
+) -> Result<Option<usize>, Because<'a>> {
+    let mut blocking_layer = None;
     for (layer, policies) in layers.iter().enumerate() {
         let source = |policy| Source::Narrowing { layer, policy };
         let policies = policies.iter().enumerate().map(|(index, policy)| (source(index), policy));
-        if first_allow(asked, policies)?.is_none() {
-            silent = silent.or(Some(layer));
+        if find_first_allow(request, policies)?.is_none() {
+            blocking_layer = blocking_layer.or(Some(layer));
         }
     }
-    Ok(silent)
+    Ok(blocking_layer)
 }
 
-fn first_allow<'a>(
-    asked: &Asked,
+fn find_first_allow<'a>(
+    request: &Asked,
     policies: impl Iterator<Item = (Source, &'a Arc<Policy>)>,
 ) -> Result<Option<Because<'a>>, Because<'a>> {
-    let mut allowed = None;
+    let mut first_allow = None;
     for (source, policy) in policies {
-        match policy.evaluate(asked) {
+        match policy.evaluate(request) {
             Verdict::Deny(statement) => return Err(Because::Denies(source, statement)),
-            Verdict::Allow(statement) => allowed = allowed.or(Some(Because::Allows(source, statement))),
+            Verdict::Allow(statement) => first_allow = first_allow.or(Some(Because::Allows(source, statement))),
             Verdict::Silent => {}
         }
     }
-    Ok(allowed)
+    Ok(first_allow)
 }
 
-/// Whether this is an action that root of the bucket's account can perform even if the bucket policy denies it, which
-/// prevents lockouts. Source: S3 API Reference, "PutBucketPolicy".
-fn manages_bucket_policy(action: &str) -> bool {
-    ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"].contains(&action)
+/// Returns the bucket policy's most specific Allow, or its Deny as `Err`.
+fn evaluate_bucket_policy<'a>(
+    request: &Asked,
+    policy: Option<&'a Policy>,
+    standing: CallerStanding,
+) -> Result<Option<StatementRef<'a>>, Because<'a>> {
+    match policy.map_or(Verdict::Silent, |policy| policy.evaluate(request)) {
+        Verdict::Deny(_) if is_protected_from_lockout(request, standing) => Ok(None),
+        Verdict::Deny(statement) => Err(Because::Denies(Source::Bucket, statement)),
+        Verdict::Allow(statement) => Ok(Some(statement)),
+        Verdict::Silent => Ok(None),
+    }
+}
+
+/// Whether root or the bucket's owner manages the bucket policy with a long-term key. That policy cannot deny this.
+/// Source: S3 API Reference, "PutBucketPolicy".
+fn is_protected_from_lockout(request: &Asked, standing: CallerStanding) -> bool {
+    matches!(standing, CallerStanding::Root | CallerStanding::Owner)
+        && matches!(request.principal, Principal::User(identity) | Principal::Root(identity) if !identity.in_session)
+        && ["s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"].contains(&request.action)
+}
+
+/// Whether the caller is a session, and an Allow of the bucket policy names its own ARN or everyone.
+fn allows_session_directly(caller: &Principal, statement: &StatementRef<'_>) -> bool {
+    matches!(caller, Principal::Session(_)) && matches!(statement.grantee, Grantee::Caller | Grantee::Everyone)
+}
+
+/// Returns the first permission, by ownership or by policy, of a caller in the owner's account.
+fn find_permission_in_account<'a>(
+    standing: CallerStanding,
+    identity_allow: Option<Because<'a>>,
+    bucket_allow: Option<StatementRef<'a>>,
+) -> Option<Because<'a>> {
+    match standing {
+        CallerStanding::Root => Some(Because::Root),
+        CallerStanding::Owner => Some(Because::Owner),
+        // An Allow that names only the account delegates the decision to the caller's own policies.
+        _ => identity_allow
+            .or(bucket_allow.filter(|statement| statement.grantee != Grantee::Account).map(cite_bucket_policy)),
+    }
+}
+
+/// Requires the permission of the resource's account, and that of the caller's own if it has identity policies.
+fn require_both_accounts<'a>(
+    caller: &Principal,
+    identity_allow: Option<Because<'a>>,
+    resource_allow: Option<Because<'a>>,
+) -> Result<Because<'a>, Because<'a>> {
+    match (resource_allow, identity_allow) {
+        (Some(_), None) if has_identity_policies(caller) => Err(Because::OwnAccount),
+        (Some(reason), _) => Ok(reason),
+        (None, Some(_)) => Err(Because::OtherAccount),
+        (None, None) => Err(Because::Nothing),
+    }
+}
+
+fn cite_bucket_policy(statement: StatementRef<'_>) -> Because<'_> {
+    Because::Allows(Source::Bucket, statement)
 }
 
 impl fmt::Display for Because<'_> {

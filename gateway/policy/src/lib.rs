@@ -45,7 +45,7 @@ mod value;
 pub use actions::is_s3_action;
 pub use context::{Asked, Context, Lookup};
 pub use date::parse_ms as parse_date_ms;
-pub use decide::{Because, Decision, Owner, PolicySet, Source, decide};
+pub use decide::{Because, Decision, Owner, PolicySet, Source, decide, decide_with_grants};
 pub use fault::Fault;
 pub use kind::{Kind, MAX_LEN};
 pub use kms::{key_id_for_conditions, key_name, key_resource};

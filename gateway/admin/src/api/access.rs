@@ -46,6 +46,6 @@ pub async fn explain(gateway: &Gateway, query: &Params) -> Result<Decision, S3Er
             caller
         }
     };
-    let verdict = gate::explain(gateway, &caller, action, (bucket, key), from).await?;
+    let verdict = gate::explain_access(gateway, &caller, action, bucket, key, from).await?;
     Ok(decision(verdict.allowed, verdict.because, verdict.statement))
 }

@@ -72,7 +72,7 @@ pub(crate) async fn show(visit: &ConsoleRequest) -> Result<Page, S3Error> {
     };
     let before =
         visit.param("before").split_once('-').and_then(|(file, offset)| file.parse().ok().zip(offset.parse().ok()));
-    let found = visit.gateway.search_audit_log(pass, (before, ROWS), filter(visit)).await.map_err(|error| {
+    let found = visit.gateway.query_audit_log(pass, before, ROWS, filter(visit)).await.map_err(|error| {
         tracing::warn!(%error, "failed to read the audit log");
         Code::InternalError
     })?;

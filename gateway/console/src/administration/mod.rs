@@ -42,7 +42,7 @@ const ROOT_ONLY: Option<&str> = None;
 pub(crate) fn menu(visit: &ConsoleRequest, path: &str) -> Markup {
     let (caller, request) = (&visit.caller, unlogged(visit));
     let may = |action: &str, arn: &str| {
-        gate::admit_to_identities(&visit.gateway, &request, caller, (action, arn), &[]).is_ok()
+        gate::authorize_iam_action(&visit.gateway, &request, caller, action, arn, &[]).is_ok()
     };
     let lists = |action: &str, kind: &str| may(action, &format!("arn:aws:iam::{ACCOUNT}:{kind}/"));
     let places: [(&[&str], &str, bool); 7] = [

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cairn_gateway_console_calls::call::Call;
-use cairn_gateway_core::gate::{Rehearsal, admit_to_identities};
+use cairn_gateway_core::gate::{Rehearsal, authorize_iam_action};
 use cairn_gateway_core::identity::{ACCOUNT, Caller, Identity};
 use cairn_gateway_ops::bucket::put_bucket_policy::{check_block, validate};
 use cairn_gateway_policy::{MAX_LEN, is_public};
@@ -151,7 +151,7 @@ async fn preview_principals(visit: &ConsoleRequest, policy: &str) -> Result<(Vec
     arns = arns.into_iter().take(MAX_USERS).collect();
     let request = visit.unrecorded();
     let may =
-        |action, arn: &str| admit_to_identities(&visit.gateway, &request, &visit.caller, (action, arn), &[]).is_ok();
+        |action, arn: &str| authorize_iam_action(&visit.gateway, &request, &visit.caller, action, arn, &[]).is_ok();
     let listed = match may("iam:ListUsers", &start) {
         true => Some(visit.iam("ListUsers", &[("MaxItems", &MAX_USERS.to_string())]).await?),
         false => None,

@@ -115,15 +115,17 @@ pub fn admit_caller_to_admin_action(
 pub fn check_iam_equivalent(
     gateway: &Gateway,
     request: &Request,
-    (caller, called): (&Identity, &str),
-    (action, resource): (&str, &str),
+    caller: &Identity,
+    called: &str,
+    action: &str,
+    resource: &str,
     facts: &[(String, String)],
 ) -> Result<(), S3Error> {
     // Attaching has two `admin:` names, and a route is allowed by only one of them.
     if ATTACHMENTS.contains(&action) {
         admin_actions(action).try_for_each(|name| check_admin_not_denied(gateway, request, caller, name))?;
     }
-    check_not_denied(gateway, request, (caller, Some(called)), (action, resource), facts)
+    check_not_denied(gateway, request, caller, Some(called), action, resource, facts)
 }
 
 /// Checks that no policy of the caller denies an `admin:` action. Used where a different admin API route has the same
@@ -137,14 +139,16 @@ pub fn check_admin_not_denied(
     caller: &Identity,
     action: &str,
 ) -> Result<(), S3Error> {
-    check_not_denied(gateway, request, (caller, None), (action, "*"), &[])
+    check_not_denied(gateway, request, caller, None, action, "*", &[])
 }
 
 fn check_not_denied(
     gateway: &Gateway,
     request: &Request,
-    (caller, called): (&Identity, Option<&str>),
-    (action, resource): (&str, &str),
+    caller: &Identity,
+    called: Option<&str>,
+    action: &str,
+    resource: &str,
     facts: &[(String, String)],
 ) -> Result<(), S3Error> {
     if !policies(caller).any(|(_, policy)| policy.could_deny(action)) {

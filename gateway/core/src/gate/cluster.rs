@@ -79,10 +79,11 @@ impl Gateway {
     ///
     /// # Errors
     /// A file cannot be read.
-    pub async fn search_audit_log(
+    pub async fn query_audit_log(
         &self,
         _: Pass,
-        (before, limit): (Option<Cursor>, usize),
+        before: Option<Cursor>,
+        limit: usize,
         is_wanted: impl Fn(&serde_json::Value) -> bool + Send + 'static,
     ) -> io::Result<Found> {
         self.settings().audit.search((before, limit), is_wanted).await

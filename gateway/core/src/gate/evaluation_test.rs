@@ -1,11 +1,11 @@
 use bytes::Bytes;
 use cairn_gateway_policy::Kind;
-use cairn_gateway_protocol::acl::{Canned, Ownership};
+use cairn_gateway_protocol::acl::{Acl, Canned, Ownership};
 use cairn_storage_api::meta::record::{Setting, UserRecord};
 use cairn_storage_base::types::UserId;
 
 use super::*;
-use crate::bucket::grants::{Grant, Grants, Right};
+use crate::bucket::grants::{self, Grant, Grants, Right};
 use crate::identity::rights::Rights;
 
 fn user(id: u8, name: &str, root: bool) -> Identity {
@@ -106,7 +106,7 @@ fn identity_policies_can_allow_other_buckets_and_deny_owned_ones() {
     assert!(!may(&with(&user(1, "anna", false), &denied, None), "s3:GetObject", &found, "k"));
     assert!(may(&with(&user(1, "root", true), &denied, None), "s3:GetObject", &found, "k"), "they do not bind root");
     let context = Context::new();
-    let explained = explain(&reader, "s3:GetObject", &found, ("k", None), &context);
+    let explained = explain(&reader, "s3:GetObject", &found, "k", None, &context);
     assert!(explained.allowed && explained.statement.unwrap().contains("s3:GetObject"), "{}", explained.because);
 }
 
@@ -173,9 +173,15 @@ fn may_object(caller: &Identity, action: &str, found: &Bucket, owner: u8, list: 
     let owner = UserId([owner; 16]);
     let list = list.list(owner, found.entry.owner);
     match of_bucket(caller, action, found, "k", || &context, None) {
-        Verdict::OfObject => {
-            of_object(caller, action, found, ("k", (owner, &list, &Tags::default())), || &context, None)
-        }
+        Verdict::OfObject => of_object(
+            caller,
+            action,
+            found,
+            "k",
+            ObjectFacts { owner, acl: &list, tags: &Tags::default() },
+            || &context,
+            None,
+        ),
         verdict => verdict == Verdict::Allowed,
     }
 }
@@ -244,7 +250,9 @@ fn may_tagged(caller: &Identity, action: &str, found: &Bucket, value: Option<&st
     let tags = Tags::new(cairn_gateway_protocol::tags::Of::Object, pairs.into_iter().collect()).unwrap();
     let (owner, list) = (found.entry.owner, Acl::of_owner(found.entry.owner));
     match of_bucket(caller, action, found, "k", || &context, None) {
-        Verdict::OfObject => of_object(caller, action, found, ("k", (owner, &list, &tags)), || &context, None),
+        Verdict::OfObject => {
+            of_object(caller, action, found, "k", ObjectFacts { owner, acl: &list, tags: &tags }, || &context, None)
+        }
         verdict => verdict == Verdict::Allowed,
     }
 }
@@ -298,7 +306,7 @@ fn a_tag_variable_is_resolved_once_the_object_is_read() {
 fn granted() -> (Setting, Bytes) {
     let mut grants = Grants::default();
     let mut grant =
-        |key, right, until_ms| grants.set(UserId([2; 16]), Granted::named(key), Some(Grant { right, until_ms }));
+        |key, right, until_ms| grants.set(UserId([2; 16]), grants::Of::named(key), Some(Grant { right, until_ms }));
     grant("x/*", Right::Write, None);
     grant("k", Right::Read, Some(u64::MAX));
     grant("ended", Right::Write, Some(1));
@@ -319,7 +327,7 @@ fn a_grant_allows_access_unless_a_policy_denies_it() {
     for other in [&carl, &*nobody] {
         assert!(!may(other, "s3:GetObject", &found, "k") && !may(other, "s3:DeleteObject", &found, ""));
     }
-    let why = |action, key| explain(&ben, action, &found, (key, None), &Context::new()).because;
+    let why = |action, key| explain(&ben, action, &found, key, None, &Context::new()).because;
     assert_eq!(why("s3:PutObject", "x/k"), "the grant of x/* allows it");
     assert!(why("s3:DeleteObject", "").contains("some keys"));
 
@@ -345,21 +353,22 @@ fn with_acls_enabled_grants_do_not_cover_other_users_objects() {
 
 #[test]
 fn an_acl_allows_creating_uploads_but_not_adding_to_another_users() {
+    use UploadInitiator::{Caller, OtherUser, Unknown};
     let (ben, nobody, context) = (user(2, "ben", false), Identity::anonymous(), Context::new());
     let found = listed(Canned::PublicReadWrite, None, None);
-    let may = |caller: &Identity, found: &Bucket, action, initiated| {
-        of_upload(caller, action, found, ("k", initiated), || &context, None) == Verdict::Allowed
+    let may = |caller: &Identity, found: &Bucket, action, initiator| {
+        of_upload(caller, action, found, "k", initiator, || &context, None) == Verdict::Allowed
     };
     let (put, abort) = ("s3:PutObject", "s3:AbortMultipartUpload");
-    assert!(may(&ben, &found, put, None) && may(&ben, &found, put, Some(true)) && !may(&ben, &found, put, Some(false)));
-    assert!(may(&user(1, "anna", false), &found, put, Some(false)));
+    assert!(may(&ben, &found, put, Unknown) && may(&ben, &found, put, Caller) && !may(&ben, &found, put, OtherUser));
+    assert!(may(&user(1, "anna", false), &found, put, OtherUser));
     let open = listed(Canned::Private, Some(PUBLIC), None);
-    assert!(may(&ben, &open, put, Some(false)), "a policy can allow it");
+    assert!(may(&ben, &open, put, OtherUser), "a policy can allow it");
     for found in [&found, &bucket(None, None)] {
-        assert!(may(&ben, found, abort, Some(true)) && !may(&ben, found, abort, Some(false)));
-        assert!(!may(&ben, found, abort, None) && !may(&nobody, found, abort, Some(true)));
-        assert!(!may(&ben, found, "s3:DeleteObject", Some(true)) || found.ownership.has_acls());
+        assert!(may(&ben, found, abort, Caller) && !may(&ben, found, abort, OtherUser));
+        assert!(!may(&ben, found, abort, Unknown) && !may(&nobody, found, abort, Caller));
+        assert!(!may(&ben, found, "s3:DeleteObject", Caller) || found.ownership.has_acls());
     }
     let denying = PUBLIC.replace("Allow", "Deny");
-    assert!(!may(&ben, &bucket(Some(&denying), None), abort, Some(true)));
+    assert!(!may(&ben, &bucket(Some(&denying), None), abort, Caller));
 }

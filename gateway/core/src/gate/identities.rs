@@ -21,11 +21,12 @@ use crate::request::Request;
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_identities(
+pub fn authorize_iam_action(
     gateway: &Gateway,
     request: &Request,
     caller: &Identity,
-    (action, resource): (&str, &str),
+    action: &str,
+    resource: &str,
     facts: &[(String, String)],
 ) -> Result<Pass, S3Error> {
     if caller.is_root() {
@@ -57,7 +58,7 @@ pub fn admit_to_identities(
     if allowed { Ok(Pass(())) } else { Err(denied(caller, action, resource)) }
 }
 
-/// Authorizes reading the user table, which [`admit_to_identities`] needs first because an entity's ARN contains its
+/// Authorizes reading the user table, which [`authorize_iam_action`] needs first because an entity's ARN contains its
 /// IAM path, which is stored in that table. The read is costly, so it is denied to callers whose policies cannot allow
 /// the action on any resource.
 ///
@@ -73,7 +74,7 @@ pub fn admit_to_table(gateway: &Gateway, request: &Request, action: &str, resour
     let by_admin = |action: &str| own().any(|policy| policy.could_allow_explicitly(action)) && passes_narrowing(action);
     match may_use_iam(caller) && (by_iam || administration::admin_actions(action).any(by_admin)) {
         true => Ok(Pass(())),
-        false => admit_to_identities(gateway, request, caller, (action, resource), &[]),
+        false => authorize_iam_action(gateway, request, caller, action, resource, &[]),
     }
 }
 
@@ -86,7 +87,7 @@ pub(super) fn may_use_iam(caller: &Identity) -> bool {
 /// # Errors
 /// `AccessDenied`.
 pub fn admit_to_session(gateway: &Gateway, request: &Request, action: &str, resource: &str) -> Result<(), S3Error> {
-    admit_to_session_as(gateway, request, &request.caller, (action, resource), &[])
+    admit_to_session_as(gateway, request, &request.caller, action, resource, &[])
 }
 
 /// Like [`admit_to_session`], for a caller who need not have signed the request, and with additional condition keys.
@@ -97,23 +98,25 @@ pub fn admit_to_session_as(
     gateway: &Gateway,
     request: &Request,
     caller: &Identity,
-    (action, resource): (&str, &str),
+    action: &str,
+    resource: &str,
     facts: &[(String, String)],
 ) -> Result<(), S3Error> {
-    authorize_if(gateway, request, caller, (action, resource), facts, |outcome| outcome != PolicyOutcome::Denied)
+    authorize_if(gateway, request, caller, action, resource, facts, |outcome| outcome != PolicyOutcome::Denied)
 }
 
 /// Authorizes creating a federated user. Root may do so; other callers need an Allow from their policies.
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_federation(
+pub fn authorize_federation_token(
     gateway: &Gateway,
     request: &Request,
-    asked: (&str, &str),
+    action: &str,
+    resource: &str,
     facts: &[(String, String)],
 ) -> Result<(), S3Error> {
-    authorize_if(gateway, request, &request.caller, asked, facts, |said| said == PolicyOutcome::Allowed)
+    authorize_if(gateway, request, &request.caller, action, resource, facts, |said| said == PolicyOutcome::Allowed)
 }
 
 /// Authorizes assuming a role. The trust policy must allow it, and none of the caller's policies may deny it. If the
@@ -122,11 +125,12 @@ pub fn admit_to_federation(
 ///
 /// # Errors
 /// `AccessDenied`.
-pub fn admit_to_role(
+pub fn authorize_assume_role(
     gateway: &Gateway,
     request: &Request,
     role: &Role,
-    (principal, action): (&Principal<'_>, &str),
+    principal: &Principal<'_>,
+    action: &str,
     facts: &[(String, String)],
 ) -> Result<(), S3Error> {
     let facts = [facts, &abac::of_entity(&role.tags)].concat();
@@ -153,7 +157,8 @@ fn authorize_if(
     gateway: &Gateway,
     request: &Request,
     caller: &Identity,
-    (action, resource): (&str, &str),
+    action: &str,
+    resource: &str,
     facts: &[(String, String)],
     is_enough: impl Fn(PolicyOutcome) -> bool,
 ) -> Result<(), S3Error> {

@@ -14,8 +14,8 @@ fn may(provider: &str, subject: &str, statements: &str) -> bool {
     let role = Library::new(&[], &[]).role(&role, &record::Details::NONE);
     let facts = [("id.example.com:sub".to_owned(), subject.to_owned())];
     let (request, asks) = (request_of(Identity::anonymous()), Principal::Federated(provider));
-    let by = (&asks, "sts:AssumeRoleWithWebIdentity");
-    admit_to_role(&Fake::default().gateway(), &request, &role, by, &facts).is_ok()
+    authorize_assume_role(&Fake::default().gateway(), &request, &role, &asks, "sts:AssumeRoleWithWebIdentity", &facts)
+        .is_ok()
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use cairn_gateway_protocol::operation::{Operation, Version};
 use cairn_gateway_protocol::table::ROWS;
 use cairn_storage_api::meta::record::DirectoryEntry;
 
+use super::access::AccessScope;
 use super::request_context::RequestContext;
 use super::{Access, EXPECTED_OWNER, Pass, admit_to_service, read_actions};
 use crate::gateway::Gateway;
@@ -22,12 +23,13 @@ pub async fn admit_listener(
     request: &Request,
     bucket: &str,
 ) -> Result<Arc<DirectoryEntry>, S3Error> {
-    let caller = (&request.caller, RequestContext::of(request, Version::Current));
-    let expected = request.headers.get(EXPECTED_OWNER);
-    let access = match Access::open(gateway, caller, &["s3:ListenBucketNotification"], (bucket, ""), expected).await {
+    let request_context = RequestContext::of(request, Version::Current);
+    let scope = AccessScope::new(&["s3:ListenBucketNotification"], bucket, "")
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER));
+    let access = match Access::authorize(gateway, &request.caller, request_context, scope).await {
         // An unfinished fork must not end the stream of a listener to all buckets.
         Err(error) if error.code == Code::InvalidBucketState => return Err(no_such_bucket(bucket)),
-        opened => opened?,
+        result => result?,
     };
     Ok(access.settings().await?.entry.clone())
 }
@@ -36,15 +38,16 @@ pub async fn admit_listener(
 ///
 /// # Errors
 /// As [`admit_listener`].
-pub async fn admit_listener_to_object(
+pub async fn authorize_event_object(
     gateway: &Gateway,
     request: &Request,
-    place: (&str, &str),
+    bucket: &str,
+    key: &str,
     version: Version,
 ) -> Result<Access, S3Error> {
-    let actions = read_actions(&version);
+    let scope = AccessScope::new(read_actions(&version), bucket, key);
     let request_context = RequestContext::of(request, Version::Current).of_entry(version);
-    Access::open(gateway, (&request.caller, request_context), actions, place, None).await
+    Access::authorize(gateway, &request.caller, request_context, scope).await
 }
 
 /// Authorizes listening to events without naming a bucket. Each bucket is also authorized separately.

@@ -14,8 +14,11 @@ mod admin_routes;
 mod administration;
 mod anonymous;
 mod author;
+mod bucket_evaluation;
 mod cluster;
 mod directory;
+#[cfg(test)]
+mod equivalence;
 mod evaluation;
 pub mod history;
 mod identities;
@@ -31,7 +34,7 @@ pub mod upload;
 mod view;
 
 use std::net::IpAddr;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use cairn_gateway_policy::{Because, Decision};
 use cairn_gateway_protocol::acl::Acl;
@@ -49,7 +52,7 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 pub use self::access::Access;
-use self::access::{Purpose, View};
+use self::access::{AccessScope, Purpose, View};
 pub use self::admin_routes::{admin_action, split_admin_path};
 pub use self::administration::{
     admit_caller_to_admin_action, admit_to_admin_action, check_admin_not_denied, check_iam_equivalent,
@@ -57,11 +60,12 @@ pub use self::administration::{
 pub use self::anonymous::bucket_for_browsers;
 pub use self::directory::{VisibleBuckets, policy_allows_creating};
 pub use self::evaluation::Explained;
+use self::evaluation::ObjectFacts;
 pub use self::identities::{
-    PolicyOutcome, Reach, admit_by_minio, admit_to_federation, admit_to_identities, admit_to_role, admit_to_session,
-    admit_to_session_as, admit_to_table, would,
+    PolicyOutcome, Reach, admit_by_minio, admit_to_session, admit_to_session_as, admit_to_table, authorize_assume_role,
+    authorize_federation_token, authorize_iam_action, would,
 };
-pub use self::listener::{admit_listener, admit_listener_to_all, admit_listener_to_object};
+pub use self::listener::{admit_listener, admit_listener_to_all, authorize_event_object};
 pub use self::rehearsal::Rehearsal;
 use self::request_context::RequestContext;
 pub use self::request_context::{CLAIMS, SESSION_DURATION, UNKNOWN_KEY, is_key, is_key_of_trust};
@@ -228,17 +232,17 @@ pub async fn admit(
     if let Some(view) = View::named(&request.bucket) {
         return Box::pin(view::admit(gateway, row, request, version, view)).await;
     }
-    let expected = request.headers.get(EXPECTED_OWNER);
-    let caller = (&request.caller, RequestContext::of_operation(row, request, version.clone()));
-    let opened = Access::open(gateway, caller, row.actions(version), (&request.bucket, &request.key), expected).await;
-    match opened {
+    let request_context = RequestContext::of_operation(row, request, version.clone());
+    let scope = AccessScope::new(row.actions(version), &request.bucket, &request.key)
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER));
+    match Access::authorize(gateway, &request.caller, request_context, scope).await {
         Err(error) if error.code == Code::AccessDenied && !request.caller.is_anonymous() => match row.operation {
             Operation::AbortMultipartUpload | Operation::ListParts => {
                 Box::pin(admit_initiator(gateway, row, request)).await
             }
             _ => Err(error),
         },
-        opened => opened,
+        result => result,
     }
 }
 
@@ -247,10 +251,11 @@ pub async fn admit(
 async fn admit_initiator(gateway: &Gateway, row: &OperationSpec, request: &Request) -> Result<Access, S3Error> {
     let id = request.query.get("uploadId").unwrap_or_default();
     let upload: UploadId = id.parse().map_err(|_| Code::AccessDenied)?;
-    let caller = (&request.caller, RequestContext::of(request, Version::Current));
-    let (actions, place) = (row.actions(&Version::Current), (request.bucket.as_str(), request.key.as_str()));
-    let expected = request.headers.get(EXPECTED_OWNER);
-    let access = Access::open_for(gateway, caller, actions, place, expected, Purpose::OwnUpload).await?;
+    let request_context = RequestContext::of(request, Version::Current);
+    let scope = AccessScope::new(row.actions(&Version::Current), &request.bucket, &request.key)
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER))
+        .with_purpose(Purpose::OwnUpload);
+    let access = Access::authorize(gateway, &request.caller, request_context, scope).await?;
     match upload::upload(&access, upload).await?.1 {
         UploadState::Open(upload) if initiator(&upload) == request.caller.id => Ok(access),
         UploadState::Open(_) => Err(Code::AccessDenied.into()),
@@ -268,8 +273,8 @@ async fn admit_initiator(gateway: &Gateway, row: &OperationSpec, request: &Reque
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
 pub async fn admit_to_grants(gateway: &Gateway, request: &Request, bucket: &str) -> Result<Access, S3Error> {
     let actions: &[_] = if request.method == Method::GET { &["s3:GetBucketPolicy"] } else { &["s3:PutBucketPolicy"] };
-    let caller = (&request.caller, RequestContext::of(request, Version::Current));
-    Access::open(gateway, caller, actions, (bucket, ""), request.headers.get(EXPECTED_OWNER)).await
+    let scope = AccessScope::new(actions, bucket, "").with_expected_owner(request.headers.get(EXPECTED_OWNER));
+    Access::authorize(gateway, &request.caller, RequestContext::of(request, Version::Current), scope).await
 }
 
 /// Authorizes a listing of buckets.
@@ -287,13 +292,12 @@ pub fn admit_to_buckets(gateway: &Gateway, request: &Request) -> Result<Pass, S3
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
 pub async fn admit_to_source(target: &Access, source: &CopySource, request: &Request) -> Result<Access, S3Error> {
-    let actions = read_actions(&source.version);
-    let expected = request.headers.get(EXPECTED_SOURCE_OWNER);
-    let caller = (target.caller(), target.request_context().of_source(source.version.clone()));
-    if let Some(view) = View::named(&source.bucket) {
-        return Box::pin(view::open(target.gateway(), caller, actions, (view, &source.key), expected)).await;
-    }
-    Access::open(target.gateway(), caller, actions, (&source.bucket, &source.key), expected).await
+    let view = View::named(&source.bucket);
+    let bucket_name = view.as_ref().map_or(&source.bucket, |view| &view.bucket);
+    let scope = AccessScope::new(read_actions(&source.version), bucket_name, &source.key)
+        .with_expected_owner(request.headers.get(EXPECTED_SOURCE_OWNER));
+    let request_context = target.request_context().of_source(source.version.clone());
+    authorize_related_read(target, request_context, scope, view.as_ref()).await
 }
 
 /// Authorizes reading an entry of a listing that was just returned, as if the caller had requested that object.
@@ -309,10 +313,21 @@ pub async fn admit_to_entry(list: &Access, key: &str, version: &Version) -> Resu
     {
         return Err(Code::AccessDenied.into());
     }
-    let caller = (list.caller(), request_context);
-    match list.view() {
-        Some(view) => Box::pin(view::open(list.gateway(), caller, actions, (view.clone(), key), None)).await,
-        None => Access::open(list.gateway(), caller, actions, (list.bucket(), key), None).await,
+    let bucket_name = list.view().map_or(list.bucket(), |view| &view.bucket);
+    authorize_related_read(list, request_context, AccessScope::new(actions, bucket_name, key), list.view()).await
+}
+
+/// Authorizes the caller of `access` for another scope, which is in `view` if there is one.
+async fn authorize_related_read(
+    access: &Access,
+    request_context: RequestContext,
+    scope: AccessScope,
+    view: Option<&Arc<View>>,
+) -> Result<Access, S3Error> {
+    let gateway = access.gateway();
+    match view {
+        Some(view) => Box::pin(view::authorize_in_view(gateway, access.caller(), request_context, scope, view)).await,
+        None => Access::authorize(gateway, access.caller(), request_context, scope).await,
     }
 }
 
@@ -328,14 +343,15 @@ fn read_actions(version: &Version) -> &'static [&'static str; 1] {
 ///
 /// # Errors
 /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
-pub async fn admit_to_target(
-    of: &Access,
-    place: (&str, &str),
+pub async fn authorize_delivery_target(
+    source: &Access,
+    bucket: &str,
+    key: &str,
     request: &Request,
     encryption: HeaderMap,
 ) -> Result<Access, S3Error> {
-    let caller = (of.caller(), RequestContext::of_delivery(request, encryption));
-    Access::open(of.gateway(), caller, &["s3:PutObject"], place, None).await
+    let scope = AccessScope::new(&["s3:PutObject"], bucket, key);
+    Access::authorize(source.gateway(), source.caller(), RequestContext::of_delivery(request, encryption), scope).await
 }
 
 /// Whether the request was safe from eavesdropping in transit.
@@ -362,11 +378,12 @@ pub fn admit_to_admin(caller: &Identity, action: &str, trail: &Trail) -> Result<
 ///
 /// # Errors
 /// `NoSuchBucket`, or an error if a metadata group is unavailable.
-pub async fn explain(
+pub async fn explain_access(
     gateway: &Gateway,
     caller: &Identity,
     action: &str,
-    (bucket, key): (&str, &str),
+    bucket: &str,
+    key: &str,
     from: Option<IpAddr>,
 ) -> Result<Explained, S3Error> {
     let context = RequestContext::from(from).context_for(gateway.settings());
@@ -384,15 +401,16 @@ pub async fn explain(
             let (owner, attributes) = (object.record.owner, object.record.attributes);
             let list = Acl::decode(attributes.label(Label::Acl), owner);
             let tags = Tags::decode(attributes.label(Label::Tags))?;
-            let denied = evaluation::explain(caller, action, &found, (key, None), &context);
+            let facts = ObjectFacts { owner, acl: &list, tags: &tags };
+            let denied = evaluation::explain(caller, action, &found, key, None, &context);
             // A denial at the bucket level applies regardless of who owns the object.
             return Ok(match denied.allowed {
-                true => evaluation::explain(caller, action, &found, (key, Some((owner, &list, &tags))), &context),
+                true => evaluation::explain(caller, action, &found, key, Some(facts), &context),
                 false => denied,
             });
         }
     }
-    Ok(evaluation::explain(caller, action, &found, (key, None), &context))
+    Ok(evaluation::explain(caller, action, &found, key, None, &context))
 }
 
 fn check_owner(expected: &HeaderValue, owner: UserId) -> Result<(), S3Error> {

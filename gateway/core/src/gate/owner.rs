@@ -8,7 +8,7 @@ use cairn_storage_api::meta::record::{BucketRecord, Setting};
 use cairn_storage_base::types::{GroupId, UserId};
 use http::HeaderValue;
 
-use super::access::Purpose;
+use super::access::{AccessScope, Purpose};
 use super::request_context::RequestContext;
 use super::{Access, Pass};
 use crate::gateway::Gateway;
@@ -47,12 +47,12 @@ pub async fn admit(
     actions: &'static [&'static str],
 ) -> Result<Access, S3Error> {
     let caller = gateway.user_by_id(bucket.owner).await?.ok_or(Code::AccessDenied)?;
-    let caller = (&caller, RequestContext::from(None));
-    Access::open(gateway, caller, actions, (&bucket.name, ""), Some(&expected_owner(bucket.owner)?)).await
+    let scope = AccessScope::new(actions, &bucket.name, "").with_expected_owner(Some(&expected_owner(bucket.owner)?));
+    Access::authorize(gateway, &caller, RequestContext::from(None), scope).await
 }
 
 /// Authorizes reading one version of an object as its bucket's owner, in order to replicate it. As for GetObject, the
-/// object's tags and ACL are evaluated when [`Access::query`] returns the object.
+/// object's tags and ACL are evaluated when [`Access::read`] returns the object.
 ///
 /// # Errors
 /// `NoSuchBucket`, or `AccessDenied` if the owner may not read the version, or if a policy denies `s3:GetObject`,
@@ -65,14 +65,13 @@ pub async fn admit_to_version(
 ) -> Result<Access, S3Error> {
     let caller = gateway.user_by_id(bucket.owner).await?.ok_or(Code::AccessDenied)?;
     let request_context = RequestContext::from(None).of_source(version);
-    let open = |actions| {
-        let caller = (&caller, request_context.clone());
-        Box::pin(Access::open_for(gateway, caller, actions, (&bucket.name, key), None, Purpose::Replication(bucket.id)))
+    let authorize = |actions| {
+        let scope = AccessScope::new(actions, &bucket.name, key).with_purpose(Purpose::Replication(bucket.id));
+        Box::pin(Access::authorize(gateway, &caller, request_context.clone(), scope))
     };
-    let (read, replicate): (&[_], &[_]) = (&["s3:GetObjectVersion"], &["s3:GetObjectVersionForReplication"]);
-    match open(read).await {
-        Err(error) if error.code == Code::AccessDenied => open(replicate).await,
-        opened => opened,
+    match authorize(&["s3:GetObjectVersion"]).await {
+        Err(error) if error.code == Code::AccessDenied => authorize(&["s3:GetObjectVersionForReplication"]).await,
+        result => result,
     }
 }
 

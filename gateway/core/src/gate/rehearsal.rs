@@ -5,6 +5,7 @@ use cairn_gateway_protocol::acl::Acl;
 use cairn_gateway_protocol::error::S3Error;
 use cairn_gateway_protocol::tags::Tags;
 
+use super::evaluation::ObjectFacts;
 use super::{Access, Explained, evaluation};
 use crate::bucket::Bucket;
 use crate::identity::Identity;
@@ -38,7 +39,10 @@ impl Rehearsal {
         };
         let owner = self.bucket.entry.owner;
         let (acl, tags) = (Acl::decode(None, owner), Tags::default());
-        let on = if action.contains("Bucket") { ("", None) } else { (key, Some((owner, &acl, &tags))) };
-        evaluation::explain(who, action, &self.bucket, on, &context)
+        if action.contains("Bucket") {
+            return evaluation::explain(who, action, &self.bucket, "", None, &context);
+        }
+        let object = ObjectFacts { owner, acl: &acl, tags: &tags };
+        evaluation::explain(who, action, &self.bucket, key, Some(object), &context)
     }
 }

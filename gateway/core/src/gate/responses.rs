@@ -7,19 +7,23 @@ use cairn_gateway_protocol::tags::Tags;
 use cairn_storage_api::meta::record::{Label, VersionRecord};
 use cairn_storage_api::meta::{Answer, Query};
 
-use super::evaluation::Of;
+use super::evaluation::ObjectFacts;
 
 /// Calls `ask` with the object's owner, ACL and tags.
-pub(super) fn with_object<T>(object: &VersionRecord, ask: impl FnOnce(Of<'_>) -> T) -> Result<T, S3Error> {
+pub(super) fn with_object<T>(object: &VersionRecord, ask: impl FnOnce(ObjectFacts<'_>) -> T) -> Result<T, S3Error> {
     let list = Acl::decode(object.attributes.label(Label::Acl), object.owner);
     let tags = Tags::decode(object.attributes.label(Label::Tags))?;
-    Ok(ask((object.owner, &list, &tags)))
+    Ok(ask(ObjectFacts { owner: object.owner, acl: &list, tags: &tags }))
 }
 
 /// Whether `matches` holds for the object with any of the `later` tag sets in place of its own.
-pub(super) fn with_later_tags(object: &VersionRecord, later: &[Tags], matches: impl Fn(Of<'_>) -> bool) -> bool {
+pub(super) fn with_later_tags(
+    object: &VersionRecord,
+    later: &[Tags],
+    matches: impl Fn(ObjectFacts<'_>) -> bool,
+) -> bool {
     let acl = || Acl::decode(object.attributes.label(Label::Acl), object.owner);
-    later.iter().any(|tags| matches((object.owner, &acl(), tags)))
+    later.iter().any(|tags| matches(ObjectFacts { owner: object.owner, acl: &acl(), tags }))
 }
 
 /// Returns the object in a response, with the object key taken from the query.

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::{Operation, Version};
 use cairn_gateway_protocol::table::OperationSpec;
-use http::HeaderValue;
 
-use super::access::{Purpose, View};
+use super::access::{AccessScope, Purpose, View};
 use super::request_context::RequestContext;
 use super::{Access, EXPECTED_OWNER, history};
 use crate::gateway::Gateway;
@@ -47,23 +46,24 @@ pub(super) async fn admit(
     if !READS.contains(&row.operation) {
         return Err(if request.caller.is_anonymous() { Code::AccessDenied.into() } else { view.read_only() });
     }
-    let caller = (&request.caller, RequestContext::of_operation(row, request, version.clone()));
-    open(gateway, caller, row.actions(version), (view, &request.key), request.headers.get(EXPECTED_OWNER)).await
+    let request_context = RequestContext::of_operation(row, request, version.clone());
+    let scope = AccessScope::new(row.actions(version), &view.bucket, &request.key)
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER));
+    authorize_in_view(gateway, &request.caller, request_context, scope, &view).await
 }
 
-/// Authorizes `actions` on a key of a view, or on the view itself if `key` is empty.
-pub(super) async fn open(
+/// Authorizes the caller for `scope`, which names the view's bucket, as that bucket was at the view's moment.
+pub(super) async fn authorize_in_view(
     gateway: &Gateway,
-    caller: (&Caller, RequestContext),
-    actions: &'static [&'static str],
-    (view, key): (Arc<View>, &str),
-    expected_owner: Option<&HeaderValue>,
+    caller: &Caller,
+    request_context: RequestContext,
+    scope: AccessScope,
+    view: &Arc<View>,
 ) -> Result<Access, S3Error> {
-    history::check_available(gateway, caller.0)?;
+    history::check_available(gateway, caller)?;
     history::check_point(&view.point).map_err(|error| view.missing(&error))?;
-    let purpose = Purpose::View(view.clone());
-    match Access::open_for(gateway, caller, actions, (&view.bucket, key), expected_owner, purpose).await {
+    match Access::authorize(gateway, caller, request_context, scope.with_purpose(Purpose::View(view.clone()))).await {
         Err(error) if error.code == Code::NoSuchBucket => Err(no_such_bucket(&view.name)),
-        opened => opened,
+        result => result,
     }
 }

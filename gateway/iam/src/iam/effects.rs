@@ -85,8 +85,16 @@ impl AdminCall<'_> {
                 true => built_in_arn(name),
                 false => arn(entity, new_path.unwrap_or(&details.path), new_name.unwrap_or(name)),
             };
-            let (caller, facts) = ((self.caller, self.called), abac::of_entity(&details.tags));
-            gate::check_iam_equivalent(self.gateway, self.request, caller, (action, &resource), &facts)?;
+            let facts = abac::of_entity(&details.tags);
+            gate::check_iam_equivalent(
+                self.gateway,
+                self.request,
+                self.caller,
+                self.called,
+                action,
+                &resource,
+                &facts,
+            )?;
         }
         Ok(())
     }

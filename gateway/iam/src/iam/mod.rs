@@ -192,9 +192,9 @@ async fn respond_unboxed(gateway: &Gateway, call: &Call, request: &Request, sign
             };
             let input = CallInput { caller: &now, table: &table, ..input };
             let facts = details::facts(&input)?;
-            gate::admit_to_identities(gateway, request, &now, (&action, &input.resource()?), &facts)?;
+            gate::authorize_iam_action(gateway, request, &now, &action, &input.resource()?, &facts)?;
             if let Some((action, resource)) = details::additional_permission(&input, &action)? {
-                gate::admit_to_identities(gateway, request, &now, (&action, &resource), &facts)?;
+                gate::authorize_iam_action(gateway, request, &now, &action, &resource, &facts)?;
             }
             let change = decide(row, &input, &mut document)?;
             if let Some(change) = &change {

@@ -146,7 +146,7 @@ async fn check_subject_duration(
     let seconds = session.expires_ms.saturating_sub(session.began_ms).div_ceil(1000);
     let mut facts = session.condition_keys();
     facts.push((gate::SESSION_DURATION.to_owned(), seconds.to_string()));
-    gate::admit_to_session_as(gateway, request, &subject, (action, "*"), &facts)
+    gate::admit_to_session_as(gateway, request, &subject, action, "*", &facts)
 }
 
 /// Creates a session with the caller's own identity, as `GetSessionToken` and MinIO's `AssumeRole` do.
@@ -172,7 +172,7 @@ async fn of_caller(
         return Err(denied("Session tags need a role of this account whose trust policy allows sts:TagSession."));
     }
     let facts = [requested.duration_fact(default)];
-    gate::admit_to_session_as(gateway, request, caller, (action, requested.arn.unwrap_or("*")), &facts)?;
+    gate::admit_to_session_as(gateway, request, caller, action, requested.arn.unwrap_or("*"), &facts)?;
     let mut seconds = requested.seconds(default, longest)?;
     if caller.is_root() && matches!(grant, Grant::User) {
         seconds = seconds.min(HOUR);
@@ -202,7 +202,7 @@ async fn federated(
     let mut facts = vec![requested.duration_fact(12 * HOUR)];
     facts.extend(requested.tags.facts());
     for action in requested.tags.actions("sts:GetFederationToken") {
-        gate::admit_to_federation(gateway, request, (action, &arn), &facts)?;
+        gate::authorize_federation_token(gateway, request, action, &arn, &facts)?;
     }
     let seconds = requested.seconds(12 * HOUR, 36 * HOUR)?;
     let seconds = if request.caller.is_root() { seconds.min(HOUR) } else { seconds };
@@ -239,7 +239,7 @@ async fn with_role(
         .after(&signer::session_of(signer, gateway)?.map(|session| session.extras.tags).unwrap_or_default())?;
     facts.extend(tags.facts());
     for action in tags.actions(ACTION) {
-        gate::admit_to_role(gateway, request, &role, (&caller.principal(), action), &facts)?;
+        gate::authorize_assume_role(gateway, request, &role, &caller.principal(), action, &facts)?;
     }
     // Role chaining is limited to one hour.
     let longest = if caller.is_guest() { HOUR } else { role.max_session_seconds };

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use cairn_gateway_core::claims::{ClaimProblem, condition_keys, withheld_claims};
-use cairn_gateway_core::gate::admit_to_role;
+use cairn_gateway_core::gate::authorize_assume_role;
 use cairn_gateway_core::gateway::Gateway;
 use cairn_gateway_core::identity::{self, names::policy_name_of_group};
 use cairn_gateway_core::request::Request;
@@ -75,7 +75,7 @@ pub(super) async fn session(
             facts.extend(tags.facts());
             facts.extend(claim_facts(std::slice::from_ref(&role.trust))?);
             for action in tags.actions(ACTION) {
-                admit_to_role(gateway, request, &role, (&Principal::Federated(&arn), action), &facts)?;
+                authorize_assume_role(gateway, request, &role, &Principal::Federated(&arn), action, &facts)?;
             }
             write_user(document, &signer::role_session(&role.name, role.id, name));
             let acts = SessionIdentity::Role { name: role.name.clone(), id: role.id, session: name.to_owned() };

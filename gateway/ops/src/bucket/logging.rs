@@ -32,7 +32,7 @@ pub async fn put(access: Access, mut request: Request) -> Reply {
         let asked = Asked::from_headers(&grants)?;
         // Policies may have conditions on the grant headers.
         Arc::make_mut(&mut request.headers).extend(grants);
-        let target = gate::admit_to_target(&access, (&logging.bucket, &key), &request, HeaderMap::new()).await;
+        let target = gate::authorize_delivery_target(&access, &logging.bucket, &key, &request, HeaderMap::new()).await;
         let Some(target) = target.ok().filter(|target| target.owner() == access.owner()) else {
             return Err(S3Error::from(Code::InvalidTargetBucketForLogging).detail("TargetBucket", &logging.bucket));
         };

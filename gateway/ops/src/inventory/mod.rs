@@ -84,7 +84,7 @@ impl Inventory {
     pub async fn admit(&self, access: &Access, request: &Request) -> Result<(), S3Error> {
         access.also(self.actions()[0], "").await?;
         let key = self.key(access.bucket(), "");
-        match gate::admit_to_target(access, (&self.target, &key), request, self.encryption.clone()).await {
+        match gate::authorize_delivery_target(access, &self.target, &key, request, self.encryption.clone()).await {
             Ok(target) if target.owner() == access.owner() => Ok(()),
             Err(error) if error.code.status().is_server_error() => Err(error),
             _ => Err(invalid_argument(

@@ -55,7 +55,7 @@ pub async fn handle(access: Access, mut request: Request) -> Reply {
             tokio::task::yield_now().await;
         }
         let mut checked = target(object, |action, version| {
-            access.allow_if(action, (&object.key, version), object.etag.as_deref().map(trim))?;
+            access.authorize_batch_entry_if_match(action, &object.key, version, object.etag.as_deref().map(trim))?;
             if bypass { access.allow(BYPASS, &object.key, version) } else { Ok(()) }
         });
         if let Ok((target, _)) = &checked

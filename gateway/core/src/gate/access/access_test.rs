@@ -3,6 +3,7 @@ use std::sync::Arc;
 use cairn_gateway_protocol::error::Code;
 use cairn_storage_api::meta::record::{DirectoryState, Setting, UserRecord};
 use cairn_storage_api::meta::{Command, Outcome, Rejection};
+use http::HeaderValue;
 
 use super::*;
 use crate::identity::Identity;
@@ -23,7 +24,8 @@ async fn open_as(
     expected_owner: Option<&HeaderValue>,
 ) -> Result<Access, S3Error> {
     let request_context = RequestContext::of(&request_of(caller.clone()), Version::Current);
-    Access::open(gateway, (caller, request_context), &["s3:GetObject"], (bucket, "k"), expected_owner).await
+    let scope = AccessScope::new(&["s3:GetObject"], bucket, "k").with_expected_owner(expected_owner);
+    Access::authorize(gateway, caller, request_context, scope).await
 }
 
 /// Builds a bucket policy with one statement.
@@ -295,7 +297,8 @@ async fn the_owner_can_always_replace_the_bucket_policy() {
             assert_eq!(code(open_as(&gateway, &caller, "b", None)).await, Code::AccessDenied);
             for action in [&["s3:GetBucketPolicy"], &["s3:PutBucketPolicy"], &["s3:DeleteBucketPolicy"]] {
                 let request_context = RequestContext::of(&request_of(caller.clone()), Version::Current);
-                let opened = Access::open(&gateway, (&caller, request_context), action, ("b", ""), None).await;
+                let opened =
+                    Access::authorize(&gateway, &caller, request_context, AccessScope::new(action, "b", "")).await;
                 assert!(opened.is_ok(), "{text} {action:?}");
             }
         }

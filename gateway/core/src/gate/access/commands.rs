@@ -71,7 +71,12 @@ impl Access {
                         known.ownership.has_acls() && !evaluation::uses_existing_tags(&self.caller, &now);
                     let waits = |action: &str, key: &str| evaluation::is_of_object(&self.caller, &now, action, key);
                     if !is_as_before
-                        && self.further_actions.lock().iter().any(|further| waits(further.action, &further.key))
+                        && self
+                            .requirements
+                            .lock()
+                            .extra_actions
+                            .iter()
+                            .any(|further| waits(further.action, &further.key))
                     {
                         // The decision now depends on the object's ACL or tags, which were not checked.
                         return Err(Code::OperationAborted.into());
@@ -110,7 +115,7 @@ impl Access {
             Ok(Command::SetBucketSetting { bucket: bucket.entry.id, setting, value })
         };
         let result = self.command_for(None, command).await?.1;
-        self.gateway.forget_bucket(&self.bucket);
+        self.gateway.forget_bucket(&self.scope.bucket_name);
         result.map(drop).map_err(unexpected_rejection)
     }
 }

@@ -1,4 +1,4 @@
-//! Authorizes the further actions that an operation turns out to need, beyond those that its row in the operation table
+//! Authorizes the extra actions that an operation turns out to need, beyond those that its row in the operation table
 //! lists.
 
 use cairn_gateway_policy::key_resource;
@@ -8,13 +8,14 @@ use cairn_storage_api::meta::queries;
 use cairn_storage_api::meta::query::Wanted;
 use cairn_storage_api::meta::record::VersionRecord;
 
-use super::{Access, ExtraAction};
+use super::Access;
+use super::requirements::ExtraAction;
 use crate::gate::evaluation::{self, Verdict};
 use crate::gate::read_actions;
 use crate::gate::responses::with_object;
 
 impl Access {
-    /// Authorizes a further action, on the request's object key or on another key in the same bucket.
+    /// Authorizes an extra action, on the request's object key or on another key in the same bucket.
     ///
     /// # Errors
     /// `AccessDenied`.
@@ -22,14 +23,14 @@ impl Access {
         self.also_with(self.further(action, key, self.version())).await
     }
 
-    /// Authorizes a further action on `key`, as [`Self::also`] does, but with `etag` as that action's own `If-Match`
+    /// Authorizes an extra action on `key`, as [`Self::also`] does, but with `etag` as that action's own `If-Match`
     /// condition (`None` for no condition).
     pub async fn also_if(&self, action: &'static str, key: &str, etag: Option<&str>) -> Result<(), S3Error> {
         self.also_with(ExtraAction { if_match: etag.map(str::to_owned), ..self.further(action, key, self.version()) })
             .await
     }
 
-    /// Authorizes a further action on a given object version. Unlike [`Self::also`], it does not reload the bucket's
+    /// Authorizes an extra action on a given object version. Unlike [`Self::also`], it does not reload the bucket's
     /// settings after a denial. Meant for requests on many objects, which should call [`Self::settings`] once
     /// beforehand so that the settings are current.
     ///
@@ -40,21 +41,22 @@ impl Access {
         self.allow_with(self.further(action, key, version))
     }
 
-    /// Authorizes a further action on an object version, as [`Self::allow`] does, but with `etag` as that action's own
+    /// Authorizes an extra action on an object version, as [`Self::allow`] does, but with `etag` as that action's own
     /// `If-Match` condition (`None` for no condition).
-    pub fn allow_if(
+    pub fn authorize_batch_entry_if_match(
         &self,
         action: &'static str,
-        (key, version): (&str, &Version),
+        key: &str,
+        version: &Version,
         etag: Option<&str>,
     ) -> Result<(), S3Error> {
         self.allow_with(ExtraAction { if_match: etag.map(str::to_owned), ..self.further(action, key, version) })
     }
 
-    /// Describes a further action on `key`. The action gets the request's `If-Match` only if `key` is the request's own
+    /// Describes an extra action on `key`. The action gets the request's `If-Match` only if `key` is the request's own
     /// object key.
     fn further(&self, action: &'static str, key: &str, version: &Version) -> ExtraAction {
-        let if_match = self.request_context.if_match().filter(|_| key == self.key).map(str::to_owned);
+        let if_match = self.request_context().if_match().filter(|_| key == self.scope.key).map(str::to_owned);
         ExtraAction { action, key: key.to_owned(), version: version.clone(), if_match }
     }
 
@@ -68,7 +70,7 @@ impl Access {
 
     fn allow_with(&self, further: ExtraAction) -> Result<(), S3Error> {
         self.authorize_extra_action(&self.found(), &further)?;
-        self.further_actions.lock().push(further);
+        self.requirements.lock().extra_actions.push(further);
         Ok(())
     }
 
@@ -86,7 +88,7 @@ impl Access {
         let [action] = *read_actions(version);
         self.also_with(self.further(action, key, version)).await?;
         if evaluation::is_of_object(&self.caller, &self.found(), action, key) {
-            // The decision depends on the object, and `query` evaluates it.
+            // The decision depends on the object, and `read` evaluates it.
             let (which, wanted) = (version.which()?, Wanted::Nothing);
             self.read(|bucket| queries::Object { bucket, key: key.to_owned(), which, wanted, limit: 1 }).await?;
         }
@@ -96,7 +98,7 @@ impl Access {
     /// Whether the caller would also be allowed `action` on the object. Used to decide which optional parts a response
     /// includes.
     pub fn may_also(&self, action: &str, object: &VersionRecord) -> bool {
-        self.may_on(action, &self.key, object)
+        self.may_on(action, &self.scope.key, object)
     }
 
     /// Like [`Self::may_also`], for a version of any key of the bucket.
@@ -106,7 +108,7 @@ impl Access {
             Verdict::Allowed => true,
             Verdict::Denied => false,
             Verdict::OfObject => {
-                with_object(object, |of| evaluation::of_object(&self.caller, action, &found, (key, of), context, None))
+                with_object(object, |of| evaluation::of_object(&self.caller, action, &found, key, of, context, None))
                     .unwrap_or(false)
                     && !self.is_denied_later(&found, action, key, object)
             }
@@ -115,7 +117,7 @@ impl Access {
 
     /// Checks that no policy of the caller denies a `kms:` action on the KMS key with this id. No Allow is needed.
     pub fn admit_to_kms_key(&self, action: &str, id: &str) -> Result<(), S3Error> {
-        let (resource, trail) = (key_resource(id), self.request_context.trail());
+        let (resource, trail) = (key_resource(id), self.request_context().trail());
         if !evaluation::is_denied_to_caller(&self.caller, action, &resource, || self.context(), trail) {
             return Ok(());
         }

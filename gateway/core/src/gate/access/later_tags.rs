@@ -64,13 +64,15 @@ impl Access {
         record: &VersionRecord,
     ) -> Result<(), S3Error> {
         let later = self.fetch_later_tags(found, point, key, record).await?;
-        let mut actions = self.actions.to_vec();
-        actions.extend(self.further_actions.lock().iter().filter(|extra| extra.key == key).map(|extra| extra.action));
+        let mut actions = self.scope.actions.to_vec();
+        actions.extend(
+            self.requirements.lock().extra_actions.iter().filter(|extra| extra.key == key).map(|extra| extra.action),
+        );
         let is_denied = with_later_tags(record, &later, |of| {
             let (caller, context) = (&self.caller, || self.context());
-            match actions.iter().find(|action| evaluation::is_denied(caller, action, found, (key, Some(of)), context)) {
+            match actions.iter().find(|action| evaluation::is_denied(caller, action, found, key, Some(of), context)) {
                 // This puts the denial in the audit line.
-                Some(action) => !evaluation::of_object(caller, action, found, (key, of), context, self.trail(key)),
+                Some(action) => !evaluation::of_object(caller, action, found, key, of, context, self.trail(key)),
                 None => self.is_past_version_denied(found, key, record, of),
             }
         });
@@ -81,7 +83,7 @@ impl Access {
     /// Whether a statement denies `action` under the later tags of the view's object that was read last.
     pub(super) fn is_denied_later(&self, found: &Bucket, action: &str, key: &str, record: &VersionRecord) -> bool {
         with_later_tags(record, &self.later_tags.lock(), |of| {
-            evaluation::is_denied(&self.caller, action, found, (key, Some(of)), || self.context())
+            evaluation::is_denied(&self.caller, action, found, key, Some(of), || self.context())
         })
     }
 }

@@ -6,34 +6,37 @@
 //! it is stored.
 
 mod commands;
+mod conditions;
 mod deferred;
 mod extra_actions;
 mod later_tags;
+mod new_object;
 mod purpose;
 mod replicate;
+mod requirements;
+mod scope;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
 use cairn_gateway_policy::Context;
-use cairn_gateway_protocol::acl::Asked;
 use cairn_gateway_protocol::error::{Code, S3Error, no_such_bucket};
 use cairn_gateway_protocol::operation::Version;
 use cairn_gateway_protocol::tags::Tags;
-use cairn_storage_api::meta::record::{DirectoryEntry, VersionRecord};
+use cairn_storage_api::meta::record::DirectoryEntry;
 use cairn_storage_api::meta::{Answer, Query, TypedQuery};
 use cairn_storage_base::types::{BucketId, UserId};
-use http::HeaderValue;
 use parking_lot::Mutex;
 
+use self::conditions::RequestConditions;
 pub(super) use self::purpose::{Purpose, View};
+use self::requirements::AddedRequirements;
+pub(super) use self::scope::AccessScope;
+use super::Pass;
 use super::anonymous::{MAX_NAME_LEN, find_for_anonymous};
-use super::evaluation::{self, Of, Verdict};
+use super::evaluation::{self, Verdict};
 use super::request_context::RequestContext;
-use super::responses::{object_in, settings, with_object};
-use super::{Pass, check_owner};
-use crate::audit::Trail;
+use super::responses::{object_in, settings};
 use crate::bucket::Bucket;
 use crate::gateway::Gateway;
 use crate::identity::Caller;
@@ -42,15 +45,6 @@ use crate::identity::Caller;
 const MAX_TRIES: usize = 5;
 
 const LIST: &str = "s3:ListBucket";
-
-/// An action that a request needs beyond those that its row in the operation table lists.
-#[derive(Clone)]
-struct ExtraAction {
-    action: &'static str,
-    key: String,
-    version: Version,
-    if_match: Option<String>,
-}
 
 /// Proof that a caller is authorized for a bucket and object key, and the handle for querying and changing that bucket.
 ///
@@ -72,7 +66,7 @@ struct ExtraAction {
 ///
 /// async fn operation(gateway: &Gateway, request: &Request) {
 ///     let access: Access = gate::admit_to_grants(gateway, request, "bucket").await.unwrap();
-///     let _ = Access { bucket: "other".to_owned(), ..access };
+///     let _ = Access { gateway: gateway.clone(), ..access };
 /// }
 /// ```
 ///
@@ -83,112 +77,79 @@ struct ExtraAction {
 ///
 /// async fn operation(gateway: &Gateway, request: &Request) {
 ///     let access: Access = gate::admit_to_grants(gateway, request, "bucket").await.unwrap();
-///     let _ = Access::open;
+///     let _ = Access::authorize;
 /// }
 /// ```
 pub struct Access {
     gateway: Gateway,
     caller: Caller,
-    /// The actions initially requested on `bucket` and `key`.
-    actions: &'static [&'static str],
-    /// The bucket's own name, also if the request names a view of it.
-    bucket: String,
-    key: String,
-    purpose: Purpose,
-    /// Further actions that were allowed after the initial ones. They are authorized again if the settings change.
-    further_actions: Mutex<Vec<ExtraAction>>,
+    scope: AccessScope,
+    requirements: Mutex<AddedRequirements>,
+    conditions: RequestConditions,
+    bucket_state: AuthorizedBucket,
     /// The later tags of the view's object that was read last, if a policy tests tags.
     later_tags: Mutex<Vec<Tags>>,
-    /// Whether the caller initiated the request's multipart upload, once that is known.
-    initiated: OnceLock<bool>,
-    /// The value of the request's `x-amz-expected-bucket-owner` header.
-    expected_owner: Option<HeaderValue>,
-    request_context: RequestContext,
-    /// The ACL requested for the new object.
-    acl: OnceLock<Asked>,
-    /// The actions needed to set the new object's tags and annotations.
-    with_new: Mutex<Vec<&'static str>>,
-    /// Set if the new object is to be locked.
-    is_locked: OnceLock<()>,
-    /// The values of the condition keys. They are computed when a policy first needs them and then reused, so that all
-    /// evaluations see the same current time.
-    context: OnceLock<Context<'static>>,
-    /// Replaces `context` once the request's multipart upload is known. Built from `upload`.
-    context_of_upload: OnceLock<Context<'static>>,
-    upload: OnceLock<Box<RequestContext>>,
-    /// The bucket as it was when the request was first authorized.
-    opened: Arc<Bucket>,
-    /// The most recently loaded state of the bucket.
-    found: Mutex<Arc<Bucket>>,
+}
+
+/// The states of a bucket against which a request was authorized.
+struct AuthorizedBucket {
+    first: Arc<Bucket>,
+    latest: Mutex<Arc<Bucket>>,
 }
 
 impl Access {
-    /// Looks up the bucket and authorizes the request. The cache may be stale, so a denial is confirmed against the
-    /// metadata groups, and the cache is bypassed if the request has `x-amz-expected-bucket-owner`.
-    pub(super) fn open(
+    /// Looks up the bucket and authorizes the caller for `scope`. The cache may be stale, so a denial is confirmed
+    /// against the metadata groups, and the cache is bypassed if the request has `x-amz-expected-bucket-owner`.
+    pub(super) async fn authorize(
         gateway: &Gateway,
-        caller: (&Caller, RequestContext),
-        actions: &'static [&'static str],
-        place: (&str, &str),
-        expected_owner: Option<&HeaderValue>,
-    ) -> impl Future<Output = Result<Self, S3Error>> {
-        Self::open_for(gateway, caller, actions, place, expected_owner, Purpose::Request)
-    }
-
-    /// Looks up the bucket and authorizes the request, as [`Self::open`] does, with the further rules of `purpose`.
-    pub(super) async fn open_for(
-        gateway: &Gateway,
-        (caller, mut request_context): (&Caller, RequestContext),
-        actions: &'static [&'static str],
-        (bucket, key): (&str, &str),
-        expected_owner: Option<&HeaderValue>,
-        purpose: Purpose,
+        caller: &Caller,
+        mut request_context: RequestContext,
+        mut scope: AccessScope,
     ) -> Result<Self, S3Error> {
-        let build = |found: Arc<Bucket>, request_context| Self {
-            gateway: gateway.clone(),
-            caller: caller.clone(),
-            actions,
-            bucket: bucket.to_owned(),
-            key: key.to_owned(),
-            further_actions: Mutex::new(Vec::new()),
-            later_tags: Mutex::default(),
-            purpose: purpose.clone(),
-            initiated: if matches!(purpose, Purpose::OwnUpload) { true.into() } else { OnceLock::new() },
-            expected_owner: expected_owner.cloned(),
-            request_context,
-            acl: OnceLock::new(),
-            with_new: Mutex::default(),
-            is_locked: OnceLock::new(),
-            context: OnceLock::new(),
-            context_of_upload: OnceLock::new(),
-            upload: OnceLock::new(),
-            opened: found.clone(),
-            found: Mutex::new(found),
-        };
         request_context.check_lengths()?;
-        if bucket.len() > MAX_NAME_LEN {
-            return Err(no_such_bucket(bucket));
+        if scope.bucket_name.len() > MAX_NAME_LEN {
+            return Err(no_such_bucket(&scope.bucket_name));
         }
-        if let Some(known) = gateway.known_bucket(bucket).filter(|_| expected_owner.is_none()) {
-            let access = build(known.clone(), request_context);
-            let checked = access.authorize_all(&known);
+        if let Some(cached) = gateway.known_bucket(&scope.bucket_name).filter(|_| scope.expected_owner.is_none()) {
+            let access = Self::new_unchecked(gateway, caller, request_context, scope, &cached);
+            let result = access.authorize_all(&cached);
             // Anonymous denials reload the bucket at most once per second, which is enough to notice new public access.
-            let is_enough = || caller.is_anonymous() && !gateway.may_reload_anonymously() && known.is_fresh();
-            if checked.is_ok() || is_enough() {
-                return checked.map(|()| access);
+            let is_denial_final = || caller.is_anonymous() && !gateway.may_reload_anonymously() && cached.is_fresh();
+            if result.is_ok() || is_denial_final() {
+                return result.map(|()| access);
             }
-            request_context = access.request_context;
-        } else if caller.is_anonymous() && !gateway.may_look_up_anonymously(bucket)? {
+            request_context = access.conditions.into_request_context();
+            scope = access.scope;
+        } else if caller.is_anonymous() && !gateway.may_look_up_anonymously(&scope.bucket_name)? {
             return Err(Code::SlowDown.into());
         }
         // This function boxes its rare paths. Otherwise they would enlarge every request's future, which is copied.
-        let found = match caller.is_anonymous() {
-            true => Box::pin(find_for_anonymous(gateway, bucket)).await?,
-            false => Box::pin(Bucket::find(gateway, bucket)).await?,
+        let bucket = match caller.is_anonymous() {
+            true => Box::pin(find_for_anonymous(gateway, &scope.bucket_name)).await?,
+            false => Box::pin(Bucket::find(gateway, &scope.bucket_name)).await?,
         };
-        let access = build(found.clone(), request_context);
-        access.authorize_all(&found)?;
+        let access = Self::new_unchecked(gateway, caller, request_context, scope, &bucket);
+        access.authorize_all(&bucket)?;
         Ok(access)
+    }
+
+    /// The result must pass [`Self::authorize_all`] before it leaves this module.
+    fn new_unchecked(
+        gateway: &Gateway,
+        caller: &Caller,
+        request_context: RequestContext,
+        scope: AccessScope,
+        bucket: &Arc<Bucket>,
+    ) -> Self {
+        Self {
+            gateway: gateway.clone(),
+            caller: caller.clone(),
+            scope,
+            requirements: Mutex::default(),
+            conditions: RequestConditions::new(request_context),
+            bucket_state: AuthorizedBucket { first: bucket.clone(), latest: Mutex::new(bucket.clone()) },
+            later_tags: Mutex::default(),
+        }
     }
 
     /// Reloads the bucket from the metadata groups and authorizes the request against it.
@@ -196,7 +157,7 @@ impl Access {
     /// # Errors
     /// `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
     pub async fn find(&self) -> Result<Arc<Bucket>, S3Error> {
-        let found = Box::pin(Bucket::find(&self.gateway, &self.bucket)).await?;
+        let found = Box::pin(Bucket::find(&self.gateway, &self.scope.bucket_name)).await?;
         self.authorize_all(&found)?;
         Ok(found)
     }
@@ -214,20 +175,20 @@ impl Access {
     /// The bucket as the request names it, which may be a view.
     #[inline]
     pub fn bucket(&self) -> &str {
-        self.view().map_or(&self.bucket, |view| &view.name)
+        self.view().map_or(&self.scope.bucket_name, |view| &view.name)
     }
 
     /// The object key. Empty for a request on the bucket itself.
     #[inline]
     pub fn key(&self) -> &str {
-        &self.key
+        &self.scope.key
     }
 
     /// Returns the bucket's entry in the root group's bucket directory, which names the metadata group that holds the
     /// bucket. The entry may come from the cache, so only that group can confirm that the bucket still exists.
     #[inline]
     pub fn entry(&self) -> &DirectoryEntry {
-        &self.opened.entry
+        &self.bucket_state.first.entry
     }
 
     /// The bucket's owner, as last loaded. By default this user also owns the objects written to the bucket.
@@ -239,13 +200,13 @@ impl Access {
     /// The object version that the request addresses.
     #[inline]
     pub fn version(&self) -> &Version {
-        self.request_context.version()
+        self.request_context().version()
     }
 
     /// Whether the request was safe from eavesdropping in transit.
     #[inline]
     pub fn is_confidential(&self) -> bool {
-        self.request_context.is_confidential(&self.gateway.settings().trusted_proxies)
+        self.request_context().is_confidential(&self.gateway.settings().trusted_proxies)
     }
 
     /// Returns the proof of authorization that is needed to send the root group requests about this bucket.
@@ -255,13 +216,13 @@ impl Access {
     }
 
     pub(super) fn request_context(&self) -> &RequestContext {
-        &self.request_context
+        self.conditions.request_context()
     }
 
     /// Returns the error for a missing object: `no_such_key` if the caller may list the bucket, else `AccessDenied`.
     pub async fn missing(&self, no_such_key: S3Error) -> S3Error {
         // Evaluate as a listing whose prefix is this key.
-        let request_context = self.request_context.with_prefix(&self.key);
+        let request_context = self.request_context().with_prefix(&self.scope.key);
         let context = request_context.context_for(self.gateway.settings());
         let may_list = |found: &Bucket| {
             evaluation::of_bucket(&self.caller, LIST, found, "", || &context, None) == Verdict::Allowed
@@ -274,81 +235,6 @@ impl Access {
             Ok(_) => Code::AccessDenied.into(),
             Err(error) => error,
         }
-    }
-
-    /// Checks that the caller may set the requested ACL, and that its grantees exist.
-    ///
-    /// # Errors
-    /// `AccessControlListNotSupported`, `AccessDenied`, or `InvalidArgument` for a grantee that is not a user.
-    pub async fn admit_acl(&self, asked: &Asked) -> Result<(), S3Error> {
-        if *asked == Asked::Nothing {
-            return Ok(());
-        }
-        let asked = self.acl.get_or_init(|| asked.clone());
-        self.admit_new().await?;
-        match asked {
-            Asked::Grants(list) => self.gateway.check_grantees(list).await,
-            Asked::Nothing | Asked::Canned(_) => Ok(()),
-        }
-    }
-
-    /// Checks that the caller may tag the new object.
-    ///
-    /// # Errors
-    /// `AccessDenied`.
-    pub async fn admit_tags(&self) -> Result<(), S3Error> {
-        self.admit_with_new("s3:PutObjectTagging").await
-    }
-
-    /// Checks that the caller may perform `action` on the new object, which does not exist yet.
-    pub async fn admit_with_new(&self, action: &'static str) -> Result<(), S3Error> {
-        self.with_new.lock().push(action);
-        self.admit_new().await
-    }
-
-    /// Checks that the bucket has Object Lock, which the new object needs. The check is repeated if the bucket changes,
-    /// so the write fails if the bucket is meanwhile recreated without Object Lock.
-    ///
-    /// # Errors
-    /// `InvalidRequest`.
-    pub async fn admit_lock(&self) -> Result<(), S3Error> {
-        self.is_locked.get_or_init(|| ());
-        self.admit_new().await
-    }
-
-    async fn admit_new(&self) -> Result<(), S3Error> {
-        if self.authorize_new_object(&self.found()).is_err() {
-            self.settings().await?;
-            self.authorize_new_object(&self.found())?;
-        }
-        Ok(())
-    }
-
-    /// Authorizes the ACL, tags and lock requested for a new object.
-    fn authorize_new_object(&self, found: &Bucket) -> Result<(), S3Error> {
-        let judge = |action| match evaluation::of_new(&self.caller, action, found, &self.key, || self.context()) {
-            true => Ok(()),
-            false => Err(Code::AccessDenied.into()),
-        };
-        if let Some(asked) = self.acl.get().filter(|acl| !self.gateway.ignores_acl(found.ownership, acl)) {
-            evaluation::check_acl(&self.caller, self.actions, found, (&self.key, asked), || self.context())?;
-            if found.ownership.has_acls() && asked.needs_acl_permission(found.entry.owner) {
-                judge("s3:PutObjectAcl")?;
-            }
-        }
-        self.is_locked.get().map_or(Ok(()), |()| found.check_lockable())?;
-        self.with_new.lock().iter().copied().try_for_each(judge)
-    }
-
-    /// Returns the owner and the encoded ACL for a new object, according to the bucket's last loaded settings.
-    #[inline]
-    pub fn new_object_owner_and_acl(&self, asked: &Asked) -> (UserId, Option<Bytes>) {
-        self.found().new_object_owner_and_acl(self.caller.owner, asked)
-    }
-
-    #[deprecated(note = "renamed to `new_object_owner_and_acl`")]
-    pub fn take_in(&self, asked: &Asked) -> (UserId, Option<Bytes>) {
-        self.new_object_owner_and_acl(asked)
     }
 
     /// Queries the bucket's metadata group. The cached bucket is only a hint: if the group does not know the bucket's
@@ -406,27 +292,27 @@ impl Access {
         Ok(found)
     }
 
-    /// Marks the further actions allowed so far as carried out, so that a change of the bucket's settings does not
+    /// Marks the extra actions allowed so far as carried out, so that a change of the bucket's settings does not
     /// cause them to be authorized again.
     pub fn done(&self) {
-        self.further_actions.lock().clear();
+        self.requirements.lock().extra_actions.clear();
     }
 
     /// Returns the bucket and its settings as last loaded.
     #[inline]
     pub fn found(&self) -> Arc<Bucket> {
-        self.found.lock().clone()
+        self.bucket_state.latest.lock().clone()
     }
 
     /// Resolves the bucket's name again after its metadata group reported an unknown bucket.
     async fn find_again(&self, known: &Bucket) -> Result<(), S3Error> {
-        self.gateway.forget_bucket(&self.bucket);
+        self.gateway.forget_bucket(&self.scope.bucket_name);
         let again = self.find().await?;
         if again.entry.id == known.entry.id {
             // It is being deleted.
             return Err(no_such_bucket(self.bucket()));
         }
-        *self.found.lock() = again;
+        *self.bucket_state.latest.lock() = again;
         Ok(())
     }
 
@@ -439,84 +325,13 @@ impl Access {
             return Ok(self.found());
         }
         self.authorize_all(&now)?;
-        *self.found.lock() = now.clone();
+        *self.bucket_state.latest.lock() = now.clone();
         Ok(now)
     }
 
-    fn authorize_all(&self, found: &Bucket) -> Result<(), S3Error> {
-        self.authorize_purpose(found)?;
-        self.actions.iter().try_for_each(|action| self.check_action(found, action, &self.key, || self.context()))?;
-        self.further_actions.lock().iter().try_for_each(|further| self.authorize_extra_action(found, further))?;
-        self.authorize_new_object(found)?;
-        self.expected_owner.as_ref().map_or(Ok(()), |expected| check_owner(expected, found.entry.owner))?;
-        self.check_finished(found)
-    }
-
-    fn authorize_extra_action(&self, found: &Bucket, further: &ExtraAction) -> Result<(), S3Error> {
-        let other = OnceLock::new();
-        self.check_action(found, further.action, &further.key, || self.context_of(further, &other))
-    }
-
-    /// Returns the condition values for a further action: the request's own, or new ones stored in `other` if the
-    /// action has a different object version or `If-Match`.
-    fn context_of<'c>(&'c self, further: &ExtraAction, other: &'c OnceLock<Context<'static>>) -> &'c Context<'static> {
-        if further.version == *self.version() && further.if_match.as_deref() == self.request_context.if_match() {
-            return self.context();
-        }
-        other.get_or_init(|| {
-            let request_context = self.request_context.with_target(further.version.clone(), further.if_match.clone());
-            request_context.context_for(self.gateway.settings())
-        })
-    }
-
-    fn check_action<'c>(
-        &self,
-        found: &Bucket,
-        action: &str,
-        key: &str,
-        context: impl FnOnce() -> &'c Context<'c>,
-    ) -> Result<(), S3Error> {
-        let initiated = self.initiated.get().copied();
-        match evaluation::of_upload(&self.caller, action, found, (key, initiated), context, self.trail(key)) {
-            // `query` makes the final decision once it has the object.
-            Verdict::Allowed | Verdict::OfObject => Ok(()),
-            Verdict::Denied => Err(Code::AccessDenied.into()),
-        }
-    }
-
+    /// Returns the values of the request's condition keys.
     fn context(&self) -> &Context<'static> {
-        if let Some(upload) = self.upload.get() {
-            return self.context_of_upload.get_or_init(|| upload.context_for(self.gateway.settings()));
-        }
-        self.context.get_or_init(|| self.request_context.context_for(self.gateway.settings()))
-    }
-
-    /// Returns the audit trail if `key` is the request's own object key. Decisions on other keys, as in DeleteObjects,
-    /// are not recorded.
-    fn trail(&self, key: &str) -> Option<&Trail> {
-        (*key == self.key).then(|| self.request_context.trail())
-    }
-
-    /// Authorizes those requested actions that depend on the object's ACL or tags.
-    fn authorize_object(&self, found: &Bucket, key: &str, object: &VersionRecord) -> Result<(), S3Error> {
-        let allowed = |action: &str, further: Option<&ExtraAction>, of: Of<'_>| {
-            let other = OnceLock::new();
-            let context = || further.map_or_else(|| self.context(), |further| self.context_of(further, &other));
-            !evaluation::is_of_object(&self.caller, found, action, key)
-                || evaluation::of_object(&self.caller, action, found, (key, of), context, self.trail(key))
-        };
-        let further_actions = self.further_actions.lock();
-        let further_actions =
-            further_actions.iter().filter(|further| further.key == key).map(|further| (further.action, Some(further)));
-        let first = self.actions.iter().filter(|_| *key == self.key).map(|action| (*action, None));
-        match with_object(object, |of| {
-            first.chain(further_actions).all(|(action, further)| allowed(action, further, of))
-                && self.purpose_allows(found, key, of)
-                && !self.is_past_version_denied(found, key, object, of)
-        })? {
-            true => Ok(()),
-            false => Err(Code::AccessDenied.into()),
-        }
+        self.conditions.values(self.gateway.settings())
     }
 }
 

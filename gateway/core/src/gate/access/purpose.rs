@@ -13,7 +13,7 @@ use cairn_storage_base::types::{BucketId, GroupId};
 
 use super::Access;
 use crate::bucket::Bucket;
-use crate::gate::evaluation::{self, Of, Verdict};
+use crate::gate::evaluation::{self, ObjectFacts, Verdict};
 use crate::gate::history::{self, READ_SNAPSHOT};
 
 /// A Deny of any of these actions keeps a version from being replicated.
@@ -75,7 +75,7 @@ impl Access {
 
     #[inline]
     pub(in crate::gate) fn view(&self) -> Option<&Arc<View>> {
-        match &self.purpose {
+        match &self.scope.purpose {
             Purpose::View(view) => Some(view),
             _ => None,
         }
@@ -89,34 +89,33 @@ impl Access {
     /// Authorizes what the purpose needs beyond the request's own actions.
     #[inline]
     pub(super) fn authorize_purpose(&self, found: &Bucket) -> Result<(), S3Error> {
-        let is_allowed = match &self.purpose {
+        let is_allowed = match &self.scope.purpose {
             Purpose::Request | Purpose::OwnUpload => true,
             Purpose::View(_) => {
-                let trail = Some(self.request_context.trail());
+                let trail = Some(self.request_context().trail());
                 evaluation::of_bucket(&self.caller, READ_SNAPSHOT, found, "", || self.context(), trail)
                     == Verdict::Allowed
             }
             // In both cases, another bucket has taken the name.
-            Purpose::UnfinishedFork if found.entry.id != self.opened.entry.id => {
-                return Err(no_such_bucket(&self.bucket));
+            Purpose::UnfinishedFork if found.entry.id != self.bucket_state.first.entry.id => {
+                return Err(no_such_bucket(&self.scope.bucket_name));
             }
-            Purpose::Replication(id) if found.entry.id != *id => return Err(no_such_bucket(&self.bucket)),
+            Purpose::Replication(id) if found.entry.id != *id => return Err(no_such_bucket(&self.scope.bucket_name)),
             Purpose::UnfinishedFork => true,
-            Purpose::Replication(_) => !self.is_replication_denied(found, &self.key, None),
+            Purpose::Replication(_) => !self.is_replication_denied(found, &self.scope.key, None),
         };
         if is_allowed { Ok(()) } else { Err(Code::AccessDenied.into()) }
     }
 
     /// Whether the purpose allows reading an object with this owner, ACL and tags.
-    pub(super) fn purpose_allows(&self, found: &Bucket, key: &str, object: Of<'_>) -> bool {
-        if !matches!(self.purpose, Purpose::Replication(_)) {
+    pub(super) fn purpose_allows(&self, found: &Bucket, key: &str, object: ObjectFacts<'_>) -> bool {
+        if !matches!(self.scope.purpose, Purpose::Replication(_)) {
             return true;
         }
         // No ACL governs `s3:GetObjectVersionForReplication`, which must not open the objects of other owners.
-        let is_foreign = found.ownership.has_acls() && object.0 != found.entry.owner;
-        let may_read = || {
-            evaluation::of_object(&self.caller, "s3:GetObjectVersion", found, (key, object), || self.context(), None)
-        };
+        let is_foreign = found.ownership.has_acls() && object.owner != found.entry.owner;
+        let may_read =
+            || evaluation::of_object(&self.caller, "s3:GetObjectVersion", found, key, object, || self.context(), None);
         !self.is_replication_denied(found, key, Some(object)) && (!is_foreign || may_read())
     }
 
@@ -127,35 +126,35 @@ impl Access {
         found: &Bucket,
         key: &str,
         record: &VersionRecord,
-        object: Of<'_>,
+        object: ObjectFacts<'_>,
     ) -> bool {
-        if !self.is_view() && !self.actions.contains(&READ_SNAPSHOT) {
+        if !self.is_view() && !self.scope.actions.contains(&READ_SNAPSHOT) {
             return false;
         }
         let of_version = OnceLock::new();
         let context = || {
             of_version.get_or_init(|| {
                 let version = if record.null { Version::Null } else { Version::Id(record.version.to_string()) };
-                self.request_context.of_source(version).context_for(self.gateway.settings())
+                self.request_context().of_source(version).context_for(self.gateway.settings())
             })
         };
-        evaluation::is_denied(&self.caller, "s3:GetObjectVersion", found, (key, Some(object)), context)
+        evaluation::is_denied(&self.caller, "s3:GetObjectVersion", found, key, Some(object), context)
     }
 
-    fn is_replication_denied(&self, found: &Bucket, key: &str, object: Option<Of<'_>>) -> bool {
+    fn is_replication_denied(&self, found: &Bucket, key: &str, object: Option<ObjectFacts<'_>>) -> bool {
         REPLICATION_READS
             .iter()
-            .any(|action| evaluation::is_denied(&self.caller, action, found, (key, object), || self.context()))
+            .any(|action| evaluation::is_denied(&self.caller, action, found, key, object, || self.context()))
     }
 
     /// Keeps requests out of a bucket that is still being filled, and the filling out of any other bucket.
     #[inline]
     pub(super) fn check_finished(&self, found: &Bucket) -> Result<(), S3Error> {
-        match (&found.fork, matches!(self.purpose, Purpose::UnfinishedFork)) {
-            (Some(fork), false) => Err(history::unfinished(&self.bucket, fork)),
+        match (&found.fork, matches!(self.scope.purpose, Purpose::UnfinishedFork)) {
+            (Some(fork), false) => Err(history::unfinished(&self.scope.bucket_name, fork)),
             // A bucket without an epoch is being deleted, and accepts no command.
             (None, true) if found.epoch.is_some() => {
-                let problem = format!("The bucket {} is not an unfinished fork.", self.bucket);
+                let problem = format!("The bucket {} is not an unfinished fork.", self.scope.bucket_name);
                 Err(S3Error::with(Code::InvalidBucketState, problem))
             }
             _ => Ok(()),

@@ -48,9 +48,9 @@ impl Access {
         for rule in rules {
             let tags = Tags::new(Of::Object, rule.tags.clone())?;
             for (action, needs_allow) in READS {
-                let (is_allowed, is_denied) =
-                    evaluation::of_every_object(&self.caller, action, found, (&rule.prefix, &tags), self.context());
-                if is_denied || needs_allow && !is_allowed {
+                let verdict =
+                    evaluation::of_every_object(&self.caller, action, found, &rule.prefix, &tags, self.context());
+                if verdict.may_be_denied || needs_allow && !verdict.is_allowed_on_all {
                     let id = &rule.id;
                     let problem = format!("You are not allowed {action} on all objects that the rule {id:?} covers.");
                     return Err(S3Error::with(Code::AccessDenied, problem));
@@ -106,7 +106,7 @@ impl Access {
     fn check_every_kms_key(&self) -> Result<(), S3Error> {
         let mut context = self.context().clone();
         context.for_every_resource();
-        let (resource, trail) = (key_resource("*"), self.request_context.trail());
+        let (resource, trail) = (key_resource("*"), self.request_context().trail());
         if evaluation::is_denied_to_caller(&self.caller, "kms:Decrypt", &resource, || &context, trail) {
             let problem = "Replication decrypts objects, and a policy denies you kms:Decrypt on a KMS key.";
             return Err(S3Error::with(Code::AccessDenied, problem));

@@ -21,7 +21,7 @@ use cairn_storage_api::meta::history::{HistoryError, Point};
 use cairn_storage_base::types::{Level, now_ms};
 
 pub use self::transfer::Transfer;
-use super::access::Purpose;
+use super::access::{AccessScope, Purpose};
 use super::owner::expected_owner;
 use super::request_context::RequestContext;
 use super::{Access, EXPECTED_OWNER, Pass, evaluation};
@@ -61,20 +61,28 @@ pub enum Action<'a> {
 }
 
 impl<'a> Action<'a> {
-    /// Returns the policy actions, and the prefix that the request lists, if any. The most specific action comes last,
-    /// where the audit log records it.
-    fn needs(self) -> (&'static [&'static str], Option<&'a str>) {
+    /// Returns the policy actions. The most specific one comes last, where the audit log records it.
+    fn policy_actions(self) -> &'static [&'static str] {
         match self {
-            Self::ListSnapshots => (&["s3:ListSnapshots"], None),
-            Self::CreateSnapshot => (&["s3:CreateSnapshot"], None),
-            Self::DeleteSnapshot => (&["s3:DeleteSnapshot"], None),
-            Self::Configure => (&["s3:ConfigureHistory"], None),
-            Self::Purge => (&["s3:PurgeHistory"], None),
-            Self::Diff { prefix } => (&[LIST, READ_SNAPSHOT], Some(prefix)),
-            Self::FindChanges { prefix } => (&[LIST, "s3:ListSnapshots", READ_SNAPSHOT], Some(prefix)),
-            Self::Restore { prefix } => (&[LIST, READ_SNAPSHOT, "s3:RewindBucket"], Some(prefix)),
-            Self::Fork { of_past: true } => (&[LIST, READ_SNAPSHOT, "s3:ForkBucket"], Some("")),
-            Self::Fork { of_past: false } => (&[LIST, "s3:ForkBucket"], Some("")),
+            Self::ListSnapshots => &["s3:ListSnapshots"],
+            Self::CreateSnapshot => &["s3:CreateSnapshot"],
+            Self::DeleteSnapshot => &["s3:DeleteSnapshot"],
+            Self::Configure => &["s3:ConfigureHistory"],
+            Self::Purge => &["s3:PurgeHistory"],
+            Self::Diff { .. } => &[LIST, READ_SNAPSHOT],
+            Self::FindChanges { .. } => &[LIST, "s3:ListSnapshots", READ_SNAPSHOT],
+            Self::Restore { .. } => &[LIST, READ_SNAPSHOT, "s3:RewindBucket"],
+            Self::Fork { of_past: true } => &[LIST, READ_SNAPSHOT, "s3:ForkBucket"],
+            Self::Fork { of_past: false } => &[LIST, "s3:ForkBucket"],
+        }
+    }
+
+    /// Returns the prefix that the request lists, if it lists keys.
+    fn listed_prefix(self) -> Option<&'a str> {
+        match self {
+            Self::ListSnapshots | Self::CreateSnapshot | Self::DeleteSnapshot | Self::Configure | Self::Purge => None,
+            Self::Diff { prefix } | Self::FindChanges { prefix } | Self::Restore { prefix } => Some(prefix),
+            Self::Fork { .. } => Some(""),
         }
     }
 }
@@ -85,13 +93,13 @@ impl<'a> Action<'a> {
 /// Those of [`check_available`], `NoSuchBucket`, `AccessDenied`, or an error if a metadata group is unavailable.
 pub async fn admit(gateway: &Gateway, request: &Request, action: Action<'_>) -> Result<Access, S3Error> {
     check_available(gateway, &request.caller)?;
-    let (actions, prefix) = action.needs();
     let mut request_context = RequestContext::of_history(request);
-    if let Some(prefix) = prefix {
+    if let Some(prefix) = action.listed_prefix() {
         request_context = request_context.with_prefix(prefix);
     }
-    let (caller, expected) = ((&request.caller, request_context), request.headers.get(EXPECTED_OWNER));
-    Box::pin(Access::open(gateway, caller, actions, (&request.bucket, ""), expected)).await
+    let scope = AccessScope::new(action.policy_actions(), &request.bucket, "")
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER));
+    Box::pin(Access::authorize(gateway, &request.caller, request_context, scope)).await
 }
 
 /// Checks that no policy denies deleting `key` or its versions, for a purge of that key.
@@ -101,7 +109,7 @@ pub async fn admit(gateway: &Gateway, request: &Request, action: Action<'_>) -> 
 pub async fn admit_to_purge(access: &Access, key: &str) -> Result<(), S3Error> {
     let found = access.settings().await?;
     let context = access.request_context().context_for(access.gateway().settings());
-    let is_denied = |action: &&str| evaluation::is_denied(access.caller(), action, &found, (key, None), || &context);
+    let is_denied = |action: &&str| evaluation::is_denied(access.caller(), action, &found, key, None, || &context);
     match ["s3:DeleteObject", "s3:DeleteObjectVersion"].into_iter().find(is_denied) {
         Some(action) => {
             Err(S3Error::with(Code::AccessDenied, format!("Access Denied: a policy denies {action} for this key.")))
@@ -136,8 +144,8 @@ pub async fn admit_to_fill_fork(source: &Access, name: &str) -> Result<Access, S
     admit_to_new_fork(source, name)?;
     // Expecting an owner also bypasses the cache, which may hold an earlier bucket of this name.
     let owner = expected_owner(source.caller().owner)?;
-    let caller = (source.caller(), source.request_context().clone());
-    Box::pin(Access::open_for(source.gateway(), caller, &[], (name, ""), Some(&owner), Purpose::UnfinishedFork)).await
+    let scope = AccessScope::new(&[], name, "").with_expected_owner(Some(&owner)).with_purpose(Purpose::UnfinishedFork);
+    Box::pin(Access::authorize(source.gateway(), source.caller(), source.request_context().clone(), scope)).await
 }
 
 /// Authorizes emptying and deleting the unfinished fork `request.bucket`.
@@ -148,9 +156,10 @@ pub async fn admit_to_abort_fork(gateway: &Gateway, request: &Request) -> Result
     check_available(gateway, &request.caller)?;
     // The access is bound to the bucket that it finds first, which must not be an earlier bucket of this name.
     gateway.forget_bucket(&request.bucket);
-    let (caller, place) = ((&request.caller, RequestContext::of_history(request)), (request.bucket.as_str(), ""));
-    let expected = request.headers.get(EXPECTED_OWNER);
-    Box::pin(Access::open_for(gateway, caller, &["s3:DeleteBucket"], place, expected, Purpose::UnfinishedFork)).await
+    let scope = AccessScope::new(&["s3:DeleteBucket"], &request.bucket, "")
+        .with_expected_owner(request.headers.get(EXPECTED_OWNER))
+        .with_purpose(Purpose::UnfinishedFork);
+    Box::pin(Access::authorize(gateway, &request.caller, RequestContext::of_history(request), scope)).await
 }
 
 /// Checks that this caller can use history at all.

@@ -26,10 +26,20 @@ use crate::gate::responses::{with_later_tags, with_object};
 /// The most keys whose later tags are fetched at once.
 const CONCURRENT_LOOKUPS: usize = 32;
 
-/// Labels whose contents have permissions of their own, with the actions that read and write them.
-const GUARDED_LABELS: [(Label, &str, &str); 2] = [
-    (Label::Tags, "s3:GetObjectTagging", "s3:PutObjectTagging"),
-    (Label::Annotations, "s3:GetObjectAnnotation", "s3:PutObjectAnnotation"),
+/// A label whose contents have permissions of their own.
+struct GuardedLabel {
+    label: Label,
+    read_action: &'static str,
+    write_action: &'static str,
+}
+
+const GUARDED_LABELS: [GuardedLabel; 2] = [
+    GuardedLabel { label: Label::Tags, read_action: "s3:GetObjectTagging", write_action: "s3:PutObjectTagging" },
+    GuardedLabel {
+        label: Label::Annotations,
+        read_action: "s3:GetObjectAnnotation",
+        write_action: "s3:PutObjectAnnotation",
+    },
 ];
 
 /// The authorized keys of one `HistoryCommand::Copy`. Source and target are the same bucket for a restore.
@@ -119,17 +129,17 @@ impl<'a> Transfer<'a> {
 
     fn authorize_read(&self, key: &str, record: &VersionRecord, later: &[Tags]) -> Result<(), S3Error> {
         let (caller, found, context) = (self.source.caller(), &*self.from, || self.context());
-        let of_labels = guarded_labels(record).map(|(_, read, _)| read);
+        let of_labels = guarded_labels(record).map(|guarded| guarded.read_action);
         std::iter::once("s3:GetObject").chain(of_labels).try_for_each(|action| {
             let is_allowed = match evaluation::of_bucket(caller, action, found, key, context, None) {
                 Verdict::Allowed => true,
                 Verdict::Denied => false,
                 Verdict::OfObject => {
-                    with_object(record, |of| evaluation::of_object(caller, action, found, (key, of), context, None))?
+                    with_object(record, |of| evaluation::of_object(caller, action, found, key, of, context, None))?
                 }
             };
             let is_denied = with_later_tags(record, later, |of| {
-                evaluation::is_denied(caller, action, found, (key, Some(of)), context)
+                evaluation::is_denied(caller, action, found, key, Some(of), context)
             });
             require(action, is_allowed && !is_denied)
         })?;
@@ -147,7 +157,7 @@ impl<'a> Transfer<'a> {
         let action = if tags.is_some() { "s3:PutObjectTagging" } else { "s3:DeleteObjectTagging" };
         let (caller, context) = (self.target.caller(), self.write_context(past)?);
         let is_denied =
-            with_object(current, |of| evaluation::is_denied(caller, action, &self.to, (key, Some(of)), || &context))?;
+            with_object(current, |of| evaluation::is_denied(caller, action, &self.to, key, Some(of), || &context))?;
         require(action, !is_denied)
     }
 
@@ -164,7 +174,8 @@ impl<'a> Transfer<'a> {
             })
         };
         let sets_acl = !self.is_fork() && self.check_acl(record)?;
-        let of_labels = guarded_labels(record).map(|(.., write)| write).chain(sets_acl.then_some("s3:PutObjectAcl"));
+        let of_labels =
+            guarded_labels(record).map(|guarded| guarded.write_action).chain(sets_acl.then_some("s3:PutObjectAcl"));
         let authorized = std::iter::once("s3:PutObject")
             .chain(of_labels)
             .try_for_each(|action| require(action, evaluation::of_new(caller, action, found, key, context)));
@@ -266,8 +277,8 @@ impl<'a> Transfer<'a> {
     }
 }
 
-fn guarded_labels(record: &VersionRecord) -> impl Iterator<Item = (Label, &'static str, &'static str)> {
-    GUARDED_LABELS.into_iter().filter(|(label, ..)| record.attributes.label(*label).is_some())
+fn guarded_labels(record: &VersionRecord) -> impl Iterator<Item = GuardedLabel> {
+    GUARDED_LABELS.into_iter().filter(|guarded| record.attributes.label(guarded.label).is_some())
 }
 
 /// Returns the objects and bytes that a key needs, if the group's share of the owner's quota was too small for it.
