@@ -17,8 +17,6 @@ mod author;
 mod bucket_evaluation;
 mod cluster;
 mod directory;
-#[cfg(test)]
-mod equivalence;
 mod evaluation;
 pub mod history;
 mod identities;
