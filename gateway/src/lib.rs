@@ -1,6 +1,7 @@
 //! The S3 gateway, as one library. This crate has no code of its own: it re-exports the public items of the gateway
 //! crates under stable paths.
 
+mod deprecated;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzz;
@@ -24,8 +25,7 @@ pub mod admin {
 pub mod audit {
     pub use cairn_gateway_core::audit::{Audit, Destinations, Trail};
 
-    #[deprecated(note = "renamed to `Destinations`")]
-    pub type Places = Destinations;
+    pub use crate::deprecated::audit::*;
 }
 
 /// The object data path.
@@ -34,8 +34,7 @@ pub mod data {
         DataKey, DataPath, DataSettings, Intake, ReadError, ReadPlan, ResponseReservation, Seal, Since, Stored,
     };
 
-    #[deprecated(note = "renamed to `ResponseReservation`")]
-    pub type AnswerRoom = ResponseReservation;
+    pub use crate::deprecated::data::*;
 
     pub mod checksum {
         pub use cairn_gateway_protocol::checksum::{
@@ -43,8 +42,7 @@ pub mod data {
             element, encode, from_element, from_name, full_object, header, is_header, len, name, of, wanted,
         };
 
-        #[deprecated(note = "renamed to `RequestedChecksum`")]
-        pub type Asked = RequestedChecksum;
+        pub use crate::deprecated::data::checksum::*;
     }
 }
 
@@ -61,10 +59,7 @@ pub mod events {
 /// Authorization.
 pub mod gate {
     pub use cairn_gateway_core::bucket::{Bucket, grants};
-    #[allow(deprecated)]
-    pub use cairn_gateway_core::deprecated::{
-        admit_listener_to_object, admit_to_federation, admit_to_identities, admit_to_role, admit_to_target, explain,
-    };
+
     pub use cairn_gateway_core::gate::{
         Access, CLAIMS, Explained, Pass, PolicyOutcome, Reach, Rehearsal, abac, admit_by_minio, admit_listener,
         admit_listener_to_all, admit_to_admin, admit_to_buckets, admit_to_entry, admit_to_grants, admit_to_new_bucket,
@@ -78,8 +73,7 @@ pub mod gate {
     pub use cairn_gateway_ops::dispatch::dispatch as answer;
     pub use cairn_gateway_protocol::public_access::PublicAccessBlock;
 
-    #[deprecated(note = "renamed to `PolicyOutcome`")]
-    pub type Said = PolicyOutcome;
+    pub use crate::deprecated::gate::*;
 
     pub mod owner {
         pub use cairn_gateway_core::gate::owner::{admit, buckets_with};
@@ -137,6 +131,8 @@ pub mod ops {
         };
         pub use cairn_gateway_ops::token;
 
+        pub use crate::deprecated::ops::bucket::*;
+
         pub mod list {
             pub use cairn_gateway_ops::bucket::list::{
                 ListParams, Owners, Page, encoding, non_empty, with_need, write_version,
@@ -148,11 +144,6 @@ pub mod ops {
             pub use cairn_gateway_ops::bucket::unsupported::{
                 empty, empty_list, missing, owner_pays, put_acceleration, put_payer,
             };
-        }
-
-        #[deprecated(note = "renamed to `unsupported`")]
-        pub mod not_there {
-            pub use super::unsupported::*;
         }
 
         pub mod put_bucket_policy {
@@ -201,8 +192,7 @@ pub mod policy {
         PolicySet, Principal, Session, Source, StatementRef, Value, Verdict, builtin, decide, is_public,
     };
 
-    #[deprecated(note = "renamed to `PolicySet`")]
-    pub type Grounds<'a> = PolicySet<'a>;
+    pub use crate::deprecated::policy::*;
 
     pub mod minio {
         pub use cairn_gateway_policy::minio::standardize;
@@ -244,21 +234,7 @@ pub mod sse {
         is_asked_for, kept, kept_checksum, of_parts, of_upload, open, open_checksum, reseal, sealed_anew,
     };
 
-    #[deprecated(note = "renamed to `Resealed`")]
-    pub type Anew = Resealed;
-
-    #[deprecated(note = "renamed to `RequestedEncryption`")]
-    pub type Asked = RequestedEncryption;
-
-    #[deprecated(note = "renamed to `reseal`")]
-    pub fn seal_anew(
-        keyring: &cairn_storage_api::seal::Keyring,
-        bucket: cairn_storage_base::types::BucketId,
-        kept: &bytes::Bytes,
-        replaces_lost: bool,
-    ) -> Result<Resealed, cairn_storage_api::seal::SealError> {
-        reseal(keyring, bucket, kept, replaces_lost)
-    }
+    pub use crate::deprecated::sse::*;
 }
 
 /// Identity providers for temporary credentials.

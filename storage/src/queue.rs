@@ -1,3 +1,0 @@
-//! Fair scheduling of small and large jobs.
-
-pub use cairn_storage_base::queue::{Permits, Size};
